@@ -41,6 +41,8 @@ CARRIER_LABEL = "a pool's calls"  # ends the name of a job with that step
 CALLS_COUNTER = "ringreduce: calls"  # views show a carrier's counters as its tasks
 ENDED_CALLS_COUNTER = "ringreduce: calls ended"
 FAILED_CALLS_COUNTER = "ringreduce: calls failed"
+# A task that gives a failure as a row adds to this one, so that the next run tries again.
+UNKEPT = "ringreduce: not to be reused"
 SCRIPT_EXIT_COUNTER = "ringreduce: exit code of the script"
 SCRIPT_FAILED = "SCRIPT_FAILED"  # what people see as the state of a committed launch with that counter
 LAUNCH_KEEP = "launch-"  # begins the names under which its actions are kept

@@ -35,7 +35,7 @@ from mapreduce.packing.specs.whole_tasks import OF_STATE
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.row_state import may_change_state
 from mapreduce.records.readers.binary import FunctionReader
-from mapreduce.tasks.calls.snapshots import can_change
+from mapreduce.tasks.calls.row_snapshots import can_change
 from mapreduce.tasks.division.task_functions import calls_of
 from mapreduce.tasks.division.whole_reasons import DATASETS, JOBS, interface_of, is_ours
 

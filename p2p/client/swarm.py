@@ -197,7 +197,7 @@ class Swarm(Ring):
             try:
                 return run_to_end(handle, work, parts, may_release=not why_only_once(job, options))
             except (TaskFailed, BadKey, BadValue, JobDefinitionError) as error:
-                from mapreduce.reports.report.lost_calls import name_lost_calls
+                from mapreduce.engines.lost_calls import name_lost_calls
 
                 name_lost_calls(error, job, handle.trace)
                 raise

@@ -64,10 +64,10 @@ from mapreduce.engines.kept.file_contents import Watched
 from mapreduce.engines.kept.parts import Digests, Done, Note, Part, PlannedStep, Record, Store, digest
 from mapreduce.engines.kept.recipes import Recipes
 from mapreduce.engines.kept.step_planning import INPUT_LABEL, StepPlanner, is_vouched_for
-from mapreduce.engines.protocol.tallies import LISTING, TASKS, UNKEPT, Tally, summed
+from mapreduce.engines.protocol.tallies import LISTING, TASKS, Tally, summed
 from mapreduce.job import Job, Keep
 from mapreduce.packing.specs.options import JobOptions
-from mapreduce.plan import Split
+from mapreduce.plan import UNKEPT, Split
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.warning_lines import KeepLine, ReuseLine
 

@@ -26,8 +26,8 @@ from mapreduce.engines.local.local_limits import free_runs, is_disk_tight
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.local.warm import warm_executor
-from mapreduce.engines.protocol.fallback_counts import why_nothing_works
 from mapreduce.errors import TaskFailed, TooManyBadRecords
+from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.job import UNNAMED, Job, Step, TotalOrder
 from mapreduce.needs import MEMORY, amounts_of
 from mapreduce.packing.specs.options import RunOptions, output_style

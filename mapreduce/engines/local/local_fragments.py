@@ -40,7 +40,7 @@ class LocalFragments:
     """
 
     def __init__(
-        self, setup: StepSetup, kind: str, pool: TaskPool, skip_limit: int, has_fallback: bool
+        self, setup: StepSetup, kind: str, pool: TaskPool, skip_limit: int, has_fallback: bool = False
     ) -> None:
         self.divisions = Divisions(pool, skip_limit)
         self.calls = FailedCalls(pool, setup.max_attempts, given_up_limit(skip_limit, has_fallback))

@@ -21,7 +21,6 @@ from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_limits import task_resources
 from mapreduce.engines.local.notebook import shown_in_notebook
 from mapreduce.engines.local.results import LocalResult
-from mapreduce.engines.protocol.fallback_counts import fallback_warnings
 from mapreduce.errors import (
     ClusterUnavailable,
     EnvironmentFailed,
@@ -30,6 +29,7 @@ from mapreduce.errors import (
     UsageError,
     describe_os_error,
 )
+from mapreduce.fallback_counts import fallback_warnings
 from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured
 from mapreduce.packing.specs.options import (
@@ -220,7 +220,7 @@ def _run_in(
         try:
             report, parts = engine.run(sources)
         except JobError as error:
-            from mapreduce.reports.report.lost_calls import name_lost_calls
+            from mapreduce.engines.lost_calls import name_lost_calls
 
             name_lost_calls(error, job, engine.recorder.trace)
             raise

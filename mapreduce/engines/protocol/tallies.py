@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-__all__ = ["BAD_RECORDS", "LISTING", "TASKS", "UNKEPT", "Tally", "counters_of", "summed", "tally_of"]
+__all__ = ["BAD_RECORDS", "LISTING", "TASKS", "Tally", "counters_of", "summed", "tally_of"]
 
 Tally = Mapping[str, int]
 
@@ -16,8 +16,6 @@ TASKS: Final = "\0tasks"
 BAD_RECORDS: Final = "\0bad"
 LISTING: Final = "\0listing"
 """The tasks that had lines for `--bad-records`."""
-UNKEPT: Final = "ringreduce: not to be reused"
-"""A task that gives a failure as a row adds to this counter, so that the next run tries again."""
 
 
 def tally_of(counters: Mapping[str, int], bad_records: int, *, lists_records: bool) -> Tally:

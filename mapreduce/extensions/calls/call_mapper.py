@@ -31,7 +31,6 @@ from types import CellType, FunctionType, SimpleNamespace
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.context import task
-from mapreduce.engines.protocol.tallies import UNKEPT
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.extensions.calls.collected_output import CollectedOutput
 from mapreduce.extensions.calls.direct.reporting import BatchReporter, WorkerState
@@ -48,7 +47,7 @@ from mapreduce.packing.user_code.state.definitions import is_own
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.shared_memory import copies, warn_of_writes
 from mapreduce.packing.user_code.user_frames import users_traceback
-from mapreduce.plan import OWN_SIDE_FILE
+from mapreduce.plan import OWN_SIDE_FILE, UNKEPT
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.system import difference_rule
 from mapreduce.system.failpoints import failpoint

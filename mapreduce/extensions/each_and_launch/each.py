@@ -23,7 +23,6 @@ from functools import cache
 from typing import Any, ClassVar
 
 from mapreduce.context import task
-from mapreduce.engines.protocol.tallies import UNKEPT
 from mapreduce.errors import BadValue, InputError
 from mapreduce.extensions.each_and_launch.command_rows import (
     PIECE_BYTES,
@@ -35,7 +34,7 @@ from mapreduce.extensions.each_and_launch.command_rows import (
 from mapreduce.extensions.each_and_launch.originals import originals_of_task
 from mapreduce.extensions.each_and_launch.second_opinion import TAIL_BYTES, suspicion, try_elsewhere
 from mapreduce.extensions.each_and_launch.templates import own_path, script_of, variables_for
-from mapreduce.plan import Split
+from mapreduce.plan import UNKEPT, Split
 from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.streams import open_stored

@@ -21,7 +21,7 @@ from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.chains import BATCH_ROWS, Stage, as_csv_rows
 from mapreduce.records.values.memory_sizes import next_chunk
 from mapreduce.tasks.calls.call_runners import loop_of_process
-from mapreduce.tasks.calls.snapshots import Snapshot, held
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division.task_functions import Transform
 
@@ -58,7 +58,7 @@ class StageCalls:
                 return None
             counters, task.counters = task.counters, Counter()  # the record counts when it has its turn
             try:
-                rows = list(islice(self._before(Snapshot(row).copy() for row in rows), 2))
+                rows = list(islice(self._before(RowSnapshot(row).copy() for row in rows), 2))
             except Exception:  # it is raised again then
                 return None
             finally:

@@ -15,7 +15,7 @@ from itertools import chain
 from time import monotonic
 from typing import Any
 
-from mapreduce.tasks.calls.snapshots import Snapshot
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.division.pace import COST_SHARE, VALUE_COST_S
 
 __all__ = ["as_given"]
@@ -31,7 +31,7 @@ def as_given(rows: Iterator[Any], size: int | None = None) -> Iterator[Any]:
 
 
 def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
-    waiting: deque[Snapshot] = deque()
+    waiting: deque[RowSnapshot] = deque()
     is_reused = False
     began_at, cost_s = monotonic(), 0.0
 
@@ -44,7 +44,7 @@ def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
 
     for count, row in enumerate(rows):
         copying_at = monotonic()
-        waiting.append(Snapshot(row))
+        waiting.append(RowSnapshot(row))
         cost_s += VALUE_COST_S + 2 * (monotonic() - copying_at)  # comparing costs as much
         if size is None or len(waiting) == size:
             yield from passed_on(0 if size else WAITING_ROWS)

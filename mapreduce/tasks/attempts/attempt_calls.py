@@ -8,6 +8,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections import Counter
 from collections.abc import Callable
+from functools import cached_property
 from time import monotonic
 from typing import NamedTuple
 
@@ -42,11 +43,10 @@ class AttemptCalls(AttemptSample, ABC):
     """A base of `mapreduce.tasks.attempts.attempt.Attempt`, which describes the arguments.
 
     Attributes:
-        caller: It is there after `connect`.
+        link: Without it, no parent hears of the attempt's calls.
     """
 
-    link: ParentLink
-    caller: Caller
+    link = ParentLink(CallMark(), lambda _: None, lambda: None)
 
     @abstractmethod
     def row_place(self) -> str:
@@ -56,9 +56,9 @@ class AttemptCalls(AttemptSample, ABC):
     def crash_advice(self) -> str:
         """See `CallingAttempt`."""
 
-    def connect(self, link: ParentLink) -> None:
-        """Give it its way to the parent, before it runs."""
-        self.link = link
+    @cached_property
+    def caller(self) -> Caller:
+        """What serves its calls."""
         order, setup = self._order, self._setup
         step, whole = self._calling_step()
         calls = (stage.call for stage in dataset_stages(step.mapper))
@@ -74,10 +74,11 @@ class AttemptCalls(AttemptSample, ABC):
             is_lenient=isinstance(order, MapOrder | SampleOrder) and self._skips_errors,
             is_forced=forcing(order.task, 0) is not None,
         )
-        self.caller = Caller(call_setup, self)
+        caller = Caller(call_setup, self)
         if order.is_last_try and call_setup.calls:
-            self.caller.passed = Counter()
+            caller.passed = Counter()
         self._calls_began_at = monotonic()
+        return caller
 
     def may_pass(self, error: BaseException) -> bool:
         """See `CallingAttempt`. Our own errors, and those of reading, have their rules."""
@@ -89,6 +90,11 @@ class AttemptCalls(AttemptSample, ABC):
         from mapreduce.tasks.function_state import may_hold_objects
 
         return may_hold_objects(self._planned_step, task_kind(self._order))
+
+    @property
+    def is_pausing(self) -> bool:
+        """See `Caller`. Another thread asks, and must not be the one to make it."""
+        return "caller" in vars(self) and self.caller.is_pausing
 
     @property
     def passed_records(self) -> int:

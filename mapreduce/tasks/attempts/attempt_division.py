@@ -44,7 +44,7 @@ from mapreduce.tasks.division.task_functions import (
     function_of_reduces,
     users_mapper,
 )
-from mapreduce.tasks.division.whole_reasons import JOBS, Advised, interface_of, undeclared
+from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 from mapreduce.tasks.noticing.notices import WARNING, Notice
 from mapreduce.tasks.noticing.surroundings import take_notices
 from mapreduce.tasks.orders import (
@@ -93,8 +93,6 @@ class AttemptDivision(AttemptCalls):
         order = self._order
         function = self._function()
         self._is_at_work = True
-        if isinstance(function, str):
-            function = self._whole_function(function)
         if isinstance(order, SampleOrder) or not isinstance(function, TaskFunction):
             yield
             return
@@ -180,7 +178,8 @@ class AttemptDivision(AttemptCalls):
         if not is_slow or (divider is not None and divider.is_resumable):
             return ""
         setup = caller.setup
-        if setup.declaration or (setup.calls and all(map(caller.is_declared, setup.calls))):
+        is_declared = setup.declaration or (setup.calls and all(map(caller.is_declared, setup.calls)))
+        if is_declared or (divider is None and caller.why_repeats):
             why = caller.why_repeats
         elif divider is not None:
             why = divider.why_whole if isinstance(divider.why_whole, Advised) else ""
@@ -331,17 +330,6 @@ class AttemptDivision(AttemptCalls):
         is_reducer = isinstance(function, TaskFunction) and function.calls.transform is None
         forks_suffice = self._may_fork and not self._setup.has_other_machines
         return is_reducer and forks_suffice and not self._planned_step.divisible
-
-    def _whole_function(self, why: str) -> TaskFunction | str:
-        """Return a job's declared function of single records or keys, whose task stays whole."""
-        step, setup = users_mapper(self._planned_step), self.caller.setup
-        function = step.reducer if isinstance(self._order, ReduceOrder) else step.mapper
-        calls = calls_of(function)
-        is_repeated = setup.declaration and setup.max_attempts > 1 and not (setup.is_lenient or step.then)
-        is_of_job = calls.multiple and calls.users and interface_of(function) == JOBS and not step.sides
-        if not (is_repeated and is_of_job) or self._is_forking or isinstance(self._order, SampleOrder):
-            return why
-        return TaskFunction(function, calls, True, False, self._why_whole() or "their rows are limited")
 
     def _transform(self) -> Transform:
         return self._mapping() if isinstance(self._order, MapOrder) else self._reduced_stream

@@ -37,7 +37,7 @@ from mapreduce.tasks.attempts.damaged_inputs import damage_check
 from mapreduce.tasks.attempts.setup_hook import run_setup
 from mapreduce.tasks.attempts.skipped_records import Skipped, lenient_results
 from mapreduce.tasks.attempts.user_results import items_of, iterable_results, refuse_pairs
-from mapreduce.tasks.calls.inner_calls import batch_call
+from mapreduce.tasks.calls.inner_calls import job_call
 from mapreduce.tasks.orders import (
     MapOrder,
     Order,
@@ -200,7 +200,7 @@ class AttemptInput:
             return (items_of(call(chain.from_iterable(self._entered(batches)))) for batches in each)
         if kind is not None:
             held_as = {"text": "text", "bytes": "raw"}.get(kind, "records")
-            call = batch_call(call)
+            call = job_call(self._mapping_step.mapper, call) or call
             return (
                 items_of(call(self._counted(getattr(batch, held_as)))) for batch in self._for_user(batches)
             )
@@ -212,9 +212,13 @@ class AttemptInput:
         if self._step.skip_limit:
             return iter((chain.from_iterable(self._mapped_leniently(batches, mapping)),))
         apply: Any = starmap if self._unpacks_pairs else map
+        of_record = (lambda pair: call(*pair)) if self._unpacks_pairs else call
+        inner = None if self._divider else job_call(self._mapping_step.mapper, of_record)
 
         def results(records: Iterator[Any]) -> Any:
             """Without a tape, no further iterator stands between the mapper's pairs and the shuffle."""
+            if inner is not None and inner.is_followed:
+                return chain(map(inner, inner.while_followed(records)), apply(call, records))
             is_passing = self._divider is None or self._divider.is_passing
             return apply(call, records) if is_passing else (mapping(records),)
 

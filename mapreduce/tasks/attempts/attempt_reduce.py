@@ -6,7 +6,7 @@ Shell: runs user code on files.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, islice, repeat, starmap
 from typing import Any
 
@@ -28,6 +28,7 @@ from mapreduce.tasks.attempts.user_results import (
     one_at_a_time,
     value_order_of,
 )
+from mapreduce.tasks.calls.inner_calls import InnerCall, job_call
 from mapreduce.tasks.orders import (
     Order,
     ReduceOrder,
@@ -188,6 +189,19 @@ class AttemptReduce(AttemptOutput):
         self._meter.input_read()
         return chain(iter(first), output)
 
+    @cached_property
+    def _inner_reducer(self) -> InnerCall | None:
+        """It repeats a failed call for a key whose values are in memory, unless a tape does."""
+        assert self._step.reducer is not None
+        call, is_watched = iterable_results(self._step.reducer), self._step.other_rows
+
+        def of_group(group: Group) -> Iterable[Pair]:
+            key, values = group
+            return call(key, next(watched([values])) if is_watched else iter(values))
+
+        # The caller knows only the declaration of a step that follows here.
+        return None if self._step.then else job_call(self._step.reducer, of_group)
+
     def _reduced(self, keys: list[Any], columns: list[list[Any]]) -> Iterator[Pair]:
         reducer = self._step.reducer
         assert reducer is not None
@@ -197,6 +211,8 @@ class AttemptReduce(AttemptOutput):
             return zip(repeat(None), chain.from_iterable(columns))
         if loop := loop_of(reducer):
             return loop(self._entered_groups(keys, columns))
+        if (inner := self._inner_reducer) is not None and inner.is_followed:
+            return chain.from_iterable(map(inner, zip(self._entered_keys(keys), columns, strict=False)))
         call = iterable_results(reducer)
         groups = watched(columns) if self._step.other_rows else map(iter, columns)
         return chain.from_iterable(map(call, self._entered_keys(keys), groups))

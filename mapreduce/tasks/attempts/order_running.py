@@ -109,9 +109,8 @@ def run_order(
 
             kind = attempt_class(job, setup.step)
         link = ParentLink(mark(), tell, recorder.end if recorder is not None else lambda: None)
-        made = kind(job, setup, order, shared(), watch.tell if watch else tell, ask_lock, cores)
-        made.connect(link)
-        attempt = made
+        attempt = kind(job, setup, order, shared(), watch.tell if watch else tell, ask_lock, cores)
+        attempt.link = link
         if watch is not None:
             watch.begin(attempt)
         split = None if isinstance(order, ReduceOrder) or fragment else order.split

@@ -90,7 +90,7 @@ class AttemptWatch:
         seen = records, bytes_read, left, attempt._done.records_out, self._status, dict(readable_counters())
         (then, cpu_then_s), self._last = self._last, (monotonic(), process_time())
         now, cpu_s = self._last
-        if attempt.caller.is_pausing:
+        if attempt.is_pausing:
             self._seen_at = now  # it is not stuck, and a backup would only repeat its calls
         self._note(seen, now, is_at_start=self._records <= 1 or not bytes_read)
         live = Live(

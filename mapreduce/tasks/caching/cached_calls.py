@@ -45,7 +45,7 @@ from mapreduce.tasks.caching.result_store import Folders, Store, folders_of
 from mapreduce.tasks.caching.row_columns import Columns
 from mapreduce.tasks.caching.row_keys import row_key
 from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
-from mapreduce.tasks.calls.snapshots import Snapshot
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.division.task_functions import Transform
 from mapreduce.tasks.ranges.guards import readable_counters
 
@@ -209,7 +209,7 @@ class CachedCalls:
                 f"has a fallback that got {counted(len(rows), 'row')}, and gave "
                 f"{counted(len(given), 'result')}; with cache= it must give one for each row, in order"
             )
-        fallen = dict(zip(rows, map(Snapshot, given), strict=True))  # equal rows must not share an object
+        fallen = dict(zip(rows, map(RowSnapshot, given), strict=True))  # equal rows must not share an object
         self.count_reused(sum(key not in fallen for key in lookup.keys))
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
             if key in fallen:

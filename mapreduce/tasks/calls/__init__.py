@@ -8,13 +8,13 @@ Each attempt has one `caller`. Three loops call the user's functions, since no o
 the loop           repeats                                               and exists because
 =================  ====================================================  ===================================
 `division.taping`  a row's way through all functions of its step         it streams, and costs 1 µs a row
-`inner_calls`      one function of a dataset, or a mapper of batches     it spares the functions before it,
+`inner_calls`      one function of a dataset, or any without a tape      it spares the functions before it,
                                                                          and needs no task that can divide
 `window`           one of many calls at once, in threads or on a loop    such calls end in any order
 =================  ====================================================  ===================================
 
 None of them decides anything. It tells the caller what it knows of a failure, and follows the answer of the
-one table in `decisions`. Each protects its rows with the one kind of snapshot in `snapshots`.
+one table in `retry_rule`. Each protects its rows with the one kind of snapshot in `row_snapshots`.
 
 A call that crashes or hangs cannot ask. It has been marked for the parent (`mapreduce.tasks.call_marks`), and
 the engine counts that for its row (`mapreduce.engines.protocol.failed_calls`). The row is skipped, or given

@@ -1,9 +1,8 @@
-"""Serves the loops that make an attempt's calls: asks `decisions` for them, pauses, and tells the user.
+"""Serves the loops that make an attempt's calls: asks `retry_rule` for them, pauses, and tells the user.
 
 The stages of a dataset find it as `task._caller`.
 
-Shell: reads the clock, sleeps, writes the mark for the parent, and leaves files for the stage's other
-attempts.
+Shell: reads the clock, sleeps, writes the mark, and leaves files for the stage's other attempts.
 """
 
 from __future__ import annotations
@@ -26,8 +25,8 @@ from mapreduce.fragments import FailedCall, Trial
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.call_marks import AT, INSIDE, CallMark
-from mapreduce.tasks.calls.decisions import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, answer_in, waiting_line
 from mapreduce.tasks.calls.tries import Tried, Tries
 from mapreduce.tasks.division.pace import LOOK_EVERY_S
@@ -103,7 +102,7 @@ class Caller:
     """The calls of one attempt.
 
     Attributes:
-        run: It tapes them, if the task may be divided or its mapper is repeated as a whole.
+        run: It tapes them, if the task may be divided.
         witnesses: They are None unless a row that crashes or hangs may be given up.
         trial: The attempt passes no row of its own, but seeks a witness for its first one.
         windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.

@@ -2,7 +2,7 @@
 
 A fallback must not hide that nothing works, as when a key has expired. So the job fails here after a few rows
 in succession that are not authorized, and at the step's end if no row has a result of its own
-(`mapreduce.engines.protocol.fallback_counts`).
+(`mapreduce.fallback_counts`).
 
 Shell: runs user code, and warns.
 """
@@ -13,13 +13,13 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from mapreduce.context import task
-from mapreduce.engines.protocol.fallback_counts import MOST_ROWS, counter_names
-from mapreduce.engines.protocol.tallies import UNKEPT
 from mapreduce.errors import TaskFailed
+from mapreduce.fallback_counts import MOST_ROWS, counter_names
 from mapreduce.instances import step_end
+from mapreduce.plan import UNKEPT
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.task_errors import error_line
-from mapreduce.tasks.calls.snapshots import held, released
+from mapreduce.tasks.calls.row_snapshots import held, released
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, UNPAID, Answer
 from mapreduce.tasks.ranges.guards import readable_counters
 

@@ -21,22 +21,23 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.context import task
-from mapreduce.instances import step_end
+from mapreduce.instances import InstanceCall, step_end
 from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
-from mapreduce.tasks.calls.decisions import Decision, Failure, Then
 from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
-from mapreduce.tasks.calls.snapshots import Snapshot, held, released
+from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
 from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
+from mapreduce.tasks.division.whole_reasons import JOBS, interface_of, is_ours
 from mapreduce.tasks.ranges.guards import readable_counters
 from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["CallTimeout", "InnerCall", "batch_call", "inner_call", "timed_results"]
+__all__ = ["CallTimeout", "InnerCall", "inner_call", "job_call", "timed_results"]
 
 # Snapshots of its rows may cost a function this much, beyond `COST_SHARE` of its time.
 ALLOWANCE_S = 0.02
@@ -111,8 +112,9 @@ class InnerCall:
         tried = self._tried() if caller.tries.earlier or caller.tries.failures else None
         earlier = tried.failures if tried and caller.run else 0  # the tape counts these
         copying_at = monotonic()
-        snapshot, counts = Snapshot(row), dict(readable_counters())
-        copying_s = monotonic() - copying_at
+        snapshot, counts = RowSnapshot(row), dict(readable_counters())
+        # The snapshot may only have waited for a core, so one small row cannot use up the allowance.
+        copying_s = min(monotonic() - copying_at, ALLOWANCE_S / 8 + VALUE_COST_S * snapshot.size)
         shortest_s = inf
         while True:
             listed: list[str] = []
@@ -164,7 +166,6 @@ class InnerCall:
             raise
 
     def _returned(self, copying_s: float, took_s: float, listed: list[str]) -> None:
-        """The snapshot may only have waited for a core, so one call cannot use up the allowance."""
         caller, pace = self._caller, self._pace
         caller.renew_limit()
         pace.calls += 1
@@ -180,7 +181,7 @@ class InnerCall:
         if self.fallback:
             self.fallback.succeeded()
             return
-        self._allowance_s += COST_SHARE * took_s - VALUE_COST_S - min(copying_s, ALLOWANCE_S / 8)
+        self._allowance_s += COST_SHARE * took_s - VALUE_COST_S - copying_s
         self.is_followed = self._allowance_s >= 0
 
     def _count(self, retried: int) -> None:
@@ -219,7 +220,7 @@ class InnerCall:
         return is_expanded or (calls.multiple > 1 and self._method != "map_batches")
 
     def _decided(
-        self, error: BaseException, tried: Tried, snapshot: Snapshot, took_s: float
+        self, error: BaseException, tried: Tried, snapshot: RowSnapshot, took_s: float
     ) -> Decision | None:
         """Return None if the error is to pass on."""
         stay_one()
@@ -297,19 +298,28 @@ def inner_call(call: Call, function: Callable[[Any], Any], *, is_cached: bool = 
     return caller.inner_calls[id(call)]
 
 
-class _OfBatches(NamedTuple):
-    """Stands for the `Call` of a job's mapper."""
+class _OfJob(NamedTuple):
+    """Stands for the `Call` of a job's mapper or reducer."""
 
-    method: str = "map_batches"
+    method: str = "flat_map"
     divisible: None = None
     fallback: None = None
 
 
-def batch_call(mapper: Callable[[Any], Any]) -> Callable[[Any], Any]:
-    """Return what stands for a job's mapper of batches in the running attempt."""
-    call: Any = _OfBatches()
+def job_call(users: object, function: Callable[[Any], Any]) -> InnerCall | None:
+    """Return the loop of a job's own function, which no tape follows, if it is declared.
+
+    Args:
+        function: It calls that function with one argument.
+    """
     caller = task._caller
-    return InnerCall(call, mapper, caller) if caller and caller.has_inner_call(call) else mapper
+    if caller is None or not caller.setup.declaration or caller.setup.max_attempts < 2:
+        return None
+    users = users.mapper if isinstance(users, InstanceCall) else users
+    if interface_of(users) != JOBS or is_ours(users):
+        return None
+    call: Any = _OfJob()
+    return InnerCall(call, function, caller)
 
 
 class CallTimeout(Exception):

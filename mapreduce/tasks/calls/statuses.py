@@ -105,13 +105,12 @@ def answer_in(error: BaseException, unix_time: float) -> Answer:
 
 
 def _wrapped(error: BaseException) -> Iterator[BaseException]:
-    errors, seen = [error], {id(error)}
+    errors = [error]
     for one in errors:
         yield one
         behind = one.__cause__ or (None if one.__suppress_context__ else one.__context__)
         for other in (behind, *(one.exceptions if isinstance(one, BaseExceptionGroup) else ())):
-            if other is not None and id(other) not in seen and len(seen) < MAX_ERRORS:
-                seen.add(id(other))
+            if other is not None and len(errors) < MAX_ERRORS:  # that also ends a cycle
                 errors.append(other)
 
 

@@ -26,7 +26,7 @@ A READY, RUNNING, PAUSING or DOUBTED call holds one of `in_flight` *places*. So 
 rows. At its turn, a FAILED call goes to its fallback, or raises its error. If two rows are refused with no
 success between, no call starts until that wait is over.
 
-Some tries are due for a new process (`decisions`), since the old one may hold a dead connection. Here that
+Some tries are due for a new process (`retry_rule`), since the old one may hold a dead connection. Here that
 would lose the results behind the row. So such a try stays if it has a *witness*: a call that has begun after
 the failure, and succeeded. At the end of the rows none may come, and it stays if any call has ended since the
 row's first failure, or waits behind it. A function that has never succeeded needs any success before it is
@@ -34,8 +34,8 @@ retried, unless it has a fallback.
 
 Why it is safe
 --------------
-1. *Nothing shows before its turn.* A try gets a copy of its rows (`snapshots`), and has its own counters and
-   listed records. Those of the last try join the task's at its turn. An error of the reader waits for its
+1. *Nothing shows before its turn.* A try gets a copy of its rows (`row_snapshots`), and has its own counters
+   and listed records. Those of the last try join the task's at its turn. An error of the reader waits for its
    turn too, and the reader's position is set back to the row whose turn it is. So a tape is that of a slot.
 2. *A save holds only calls that have had their turn*, like any other.
 3. *No row runs here and elsewhere.* Before an attempt gives up its rest, it reads no further, and all calls
@@ -72,12 +72,12 @@ from mapreduce.system.timed_queues import next_within
 from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.calls.call_runners import Try, loop_of_process, own_contexts, threads_of_step
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
-from mapreduce.tasks.calls.decisions import Decision, Failure, Then
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.inner_calls import CallTimeout
 from mapreduce.tasks.calls.rate_limits import gate_of
-from mapreduce.tasks.calls.snapshots import Snapshot, released
+from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot, released
 from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 
@@ -134,7 +134,7 @@ class _Call:
     rows: list[Any] = field(default_factory=list)
     path: tuple[str | None, Callable[[], str]] = ("", str)
     lookup: Lookup | None = None
-    snapshot: Snapshot | None = None
+    snapshot: RowSnapshot | None = None
     weight_bytes: int = 0
     first_failed_at: float = inf
     witness_from: float | None = None
@@ -467,7 +467,7 @@ class Window:
         """A call may change its rows, while the tape reads them and a retry needs them."""
         if call.snapshot is None:
             misses = () if call.lookup is None else call.lookup.missing.values()
-            call.snapshot = Snapshot([miss.row for miss in misses] or call.rows)
+            call.snapshot = RowSnapshot([miss.row for miss in misses] or call.rows)
         copies: list[Any] = call.snapshot.copy()
         return copies
 
@@ -524,7 +524,7 @@ class Window:
                 return
             self._weigh(call, one.results)
         else:
-            self._weigh(call, [held.row if type(held) is Snapshot else held for held in one.results])
+            self._weigh(call, [held.row if type(held) is RowSnapshot else held for held in one.results])
         call.snapshot = self._refused = None
         self._leave_place(call, _State.DONE)
         self._caller.note_slow()  # ready results look quick to the tape

@@ -92,7 +92,7 @@ class Divider(TapedRun):
     ) -> None:
         function = setup.function
         self.replay = Replay(tapes, function.calls.multiple, setup.caller.renew_limit)
-        self._why_whole = self.replay.summaries[-1].why_whole if tapes else function.why_whole
+        self._why_whole = self.replay.summaries[-1].why_whole if tapes else ""
         if not attempt.has_input_of(self.replay.summaries):
             tapes = ()
             self.replay = Replay((), function.calls.multiple, setup.caller.renew_limit)

@@ -13,7 +13,7 @@ from time import thread_time
 from typing import Any
 
 from mapreduce.context import task
-from mapreduce.tasks.calls.snapshots import Snapshot, is_flat
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot, is_flat
 from mapreduce.tasks.division.tape_values import SCALARS
 
 __all__ = ["RowCopies"]
@@ -45,7 +45,7 @@ class RowCopies:
             before = dict(row)
         elif self._spent_s < self.allowance_s + budget_s:
             began_s = thread_time()
-            before = Snapshot(row)
+            before = RowSnapshot(row)
             before = before if before.is_complete else _NOT_KEPT
             self._spent_s += thread_time() - began_s
         else:
@@ -63,7 +63,7 @@ class RowCopies:
             if type(before) is dict:
                 row.clear()
                 row.update(before)
-            self._again.appendleft((before.restored() if type(before) is Snapshot else row, input_path))
+            self._again.appendleft((before.restored() if type(before) is RowSnapshot else row, input_path))
         self.kept.clear()
         while self._again:
             row, input_path = self._again.popleft()

@@ -93,14 +93,12 @@ class TaskFunction(NamedTuple):
         owner: The calls are those of this mapper or reducer.
         is_declared: The user has said that they are divisible.
         is_checked: They are divided only while they show no state and no side effect.
-        why_whole: They are only repeated one by one, and never divided, for this reason.
     """
 
     owner: object
     calls: RowFunction
     is_declared: bool
     is_checked: bool
-    why_whole: str = ""
 
 
 def _chosen(option: str) -> Advised:

@@ -14,8 +14,8 @@ from collections.abc import Callable, Iterator, Sequence
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.engines.protocol.fallback_counts import fallback_warnings
 from mapreduce.errors import EnvironmentFailed, OutputError
+from mapreduce.fallback_counts import fallback_warnings
 from mapreduce.interfaces.sessions.job_ownership import is_owned
 from mapreduce.job import Job
 from mapreduce.packing.specs.options import JobOptions, output_style

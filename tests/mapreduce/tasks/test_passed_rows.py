@@ -232,6 +232,46 @@ def test_a_function_that_renews_a_token_and_raises_finishes_with_one_warning(row
     assert capfd.readouterr().err.count("twice in one process") == 1
 
 
+@pytest.mark.parametrize(
+    "chained",
+    [
+        lambda rows, ask: rows.filter(lambda number: number > 3).map(ask),
+        lambda rows, ask: rows.map_batches(ask, size=4).filter(lambda number: number > 3),
+    ],
+)
+def test_so_it_does_behind_a_filter_and_for_batches(chained):
+    token = {"is_valid": False}
+
+    def ask(row):
+        if not token["is_valid"]:
+            token["is_valid"] = True
+            raise PermissionError
+        return row
+
+    with rr.session(workers=1):
+        assert chained(rr.items(range(6), per_task=6), ask).collect() == [4, 5]
+
+
+@pytest.mark.parametrize(
+    "chained",
+    [
+        lambda rows, is_new: rows.flat_map(range).filter(is_new),
+        lambda rows, is_new: rows.flat_map(range).map_batches(lambda some: filter(is_new, some), size=9),
+    ],
+)
+def test_but_a_function_that_may_remember_many_rows_of_one_record_does_not_run_again(chained):
+    seen = set()
+
+    def is_new(number):
+        if number in seen:
+            return False
+        seen.add(number)
+        return 1 / (number - 5)
+
+    with rr.session(workers=1), pytest.raises(rr.TaskFailed, match="ZeroDivisionError"):
+        chained(rr.items([9]), is_new).collect()
+
+
 def test_a_limit_takes_the_first_records_although_their_task_fails_twice(tmp_path):
     (path := tmp_path / "rows").write_text("a\nb\nc\nd\n")
     (failures := tmp_path / "failures").mkdir()

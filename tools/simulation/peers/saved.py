@@ -18,7 +18,7 @@ from enum import StrEnum
 
 from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
-from mapreduce.tasks.calls import decisions
+from mapreduce.tasks.calls import retry_rule
 from mapreduce.tasks.division import saving
 from p2p.storage import late_syncs
 from tools.simulation.chance import child_random
@@ -76,7 +76,7 @@ class SavedStory(DividedStory):
         self._calls_of_process: Counter[tuple[object, str]] = Counter()
         interception.replace(saving, "SAVE_EVERY_S", SAVE_EVERY_S)
         interception.replace(saving, "MERGED", random.choice((2, 3)))
-        interception.replace(decisions, "FIRST_PAUSE_S", ROW_S)
+        interception.replace(retry_rule, "FIRST_PAUSE_S", ROW_S)
         interception.replace(slow_jobs, "disturb", self._disturb)
         if random.random() < 0.6:  # as if all slots were busy
             interception.replace(Divisions, "to_ask", lambda *_: [])

@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from mapreduce.context import MAX_COUNTERS
 from mapreduce.engines.protocol.change_kinds import Change, DropStages, Fail, Finish, OpenStage
 from mapreduce.engines.protocol.changes import changed
-from mapreduce.engines.protocol.fallback_counts import why_nothing_works
 from mapreduce.engines.protocol.key_columns import fitting_borders
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind, StageTallies
 from mapreduce.engines.protocol.stages import Stage, StageGraph
 from mapreduce.engines.ring.replicas.link_shares import shares_of
 from mapreduce.engines.ring.replicas.placement import Rows, draw_rows, holders_ring
+from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.packing.specs.spec import JobPlan, PackedColumn, too_many_runs
 from mapreduce.packing.specs.task_counts import too_many_tasks
 from mapreduce.records.shuffle.partitioner import borders_of

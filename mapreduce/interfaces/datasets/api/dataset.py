@@ -115,7 +115,9 @@ class Dataset(ActionMethods[T_co]):
                 `lambda label: label is None`: if it is true, the row is computed again, once in an action.
                 `threads=True` runs a plain `f` in several threads of a few workers. Like `async`, it declares
                 `f` divisible, and `concurrency` then needs no slots, and is 16 by default. `per_minute=R`
-                spaces the calls, so that at most R begin in a minute.
+                spaces the calls, so that at most R begin in a minute. `fallback` gets a row whose attempts
+                have all failed, and the last error, and returns that call's result. It declares `f`
+                divisible.
         """
         return self._of(node_building.mapped(self._node, "map", f, options))
 
@@ -233,8 +235,8 @@ class Dataset(ActionMethods[T_co]):
         Args:
             f: It takes a `Table`, and returns or yields tables of any library that supports Arrow, such as
                 pyarrow or Polars.
-            options: They work as in `map`, but there is no `cache`, `threads` or `per_minute`, and
-                `on_bad_record` cannot skip rows.
+            options: They work as in `map`, but there is no `cache`, `threads`, `per_minute` or `fallback`,
+                and `on_bad_record` cannot skip rows.
         """
         return self._of(node_building.mapped_tables(self._node, f, options))
 

@@ -104,7 +104,9 @@ def test_a_task_may_pause_for_two_minutes_only_at_its_start(
     monkeypatch.setattr(watching, "_mapped", lambda _: (records, bytes_read))
     some: Any = SimpleNamespace
     order = some(task=0, attempt=0, split=some(size_bytes=10_000))
-    attempt = some(_inside=None, taped_run=None, _done=some(records_out=0), _setup=some(memory_bytes=1))
+    attempt = some(
+        _inside=None, taped_run=None, is_pausing=False, _done=some(records_out=0), _setup=some(memory_bytes=1)
+    )
     vars(attempt).update(
         _order=order,
         _fragment=None,

@@ -200,9 +200,9 @@ def numbering():
 
 
 def shorten_waits():
-    from mapreduce.tasks.calls import decisions, statuses
+    from mapreduce.tasks.calls import retry_rule, statuses
 
-    statuses.SHORTEST_WAIT_S = decisions.FIRST_PAUSE_S = 0.001
+    statuses.SHORTEST_WAIT_S = retry_rule.FIRST_PAUSE_S = 0.001
 
 
 # -- programs ------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks import function_state
-from mapreduce.tasks.calls import decisions, rate_limits, statuses
+from mapreduce.tasks.calls import rate_limits, retry_rule, statuses
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from tests.mapreduce.tasks.calls import call_programs
 from tests.mapreduce.tasks.calls.call_programs import CALL_S, Program, shorten_waits
@@ -83,7 +83,7 @@ def inline(scene, tmp_path, monkeypatch):
     monkeypatch.setattr(call_programs, "work", lambda: scene.call(0, CALL_S))
     monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: False)
     monkeypatch.setattr(statuses, "SHORTEST_WAIT_S", 1e-4)  # a window waits by the real clock
-    monkeypatch.setattr(decisions, "FIRST_PAUSE_S", 1e-4)
+    monkeypatch.setattr(retry_rule, "FIRST_PAUSE_S", 1e-4)
 
     def run(seed):
         if seed % 3:

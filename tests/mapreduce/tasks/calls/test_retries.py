@@ -10,7 +10,7 @@ import ringreduce as rr
 
 from mapreduce.fragments import RestRequest
 from mapreduce.tasks import function_state
-from mapreduce.tasks.calls.decisions import FIRST_PAUSE_S, pause_s
+from mapreduce.tasks.calls.retry_rule import FIRST_PAUSE_S, pause_s
 from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
 from mapreduce.tasks.division.tape_files import TapeWriter

@@ -5,13 +5,14 @@ import gzip
 import threading
 from collections import Counter
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
-from mapreduce.tasks.calls import decisions, rate_limits, statuses, window
+from mapreduce.tasks.calls import rate_limits, retry_rule, statuses, window
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division import taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
@@ -85,7 +86,7 @@ def service(tmp_path, monkeypatch, tapes):
 
     monkeypatch.setattr(Window, "__init__", counting)
     monkeypatch.setattr(Window, "_mark", noting)
-    monkeypatch.setattr(decisions, "pause_s", lambda *_: 0.0)
+    monkeypatch.setattr(retry_rule, "pause_s", lambda *_: 0.0)
     monkeypatch.setattr(
         JobRun,
         "_setup",
@@ -554,3 +555,63 @@ def test_a_coroutine_that_nothing_awaits_is_an_error_with_the_remedy(service, ac
 
 def test_the_next_function_may_run_a_coroutine_itself(service):
     assert service.rows([1]).map(fetching).map(asyncio.run).collect() == ["1"]
+
+
+class Away(Exception):
+    status = 503
+    headers = {"Retry-After": "60"}  # noqa: RUF012
+
+
+def skip_waits_once_idle(service, monkeypatch):
+    """Return the rows that had begun whenever the window could only wait. Its clock then jumps."""
+    seen, clock = [], SimpleNamespace(now=0.0)
+    collect = Window._collect
+
+    def collecting(self, wait_s):
+        if wait_s > 0 and not self._running:
+            seen.append(len(set(service.begun)))
+            clock.now += wait_s
+            wait_s = 0.0
+        collect(self, wait_s)
+
+    monkeypatch.setattr(Window, "_collect", collecting)
+    monkeypatch.setattr(window, "monotonic", lambda: clock.now)
+    return seen
+
+
+@pytest.mark.parametrize(("refused", "begun"), [({2}, ROWS), ({2, 9}, ROWS), ({2, 3}, 4)])
+def test_other_calls_wait_only_after_two_refused_rows_in_succession(service, monkeypatch, refused, begun):
+    monkeypatch.setattr(window, "CALLS_PER_PLACE", 2)
+    seen = skip_waits_once_idle(service, monkeypatch)
+    start = Window._start_ready
+
+    def one_at_a_time(self, turn):  # so that they end in order
+        self._places = 1
+        try:
+            return start(self, turn)
+        finally:
+            self._places = 4
+
+    def call(number, tries):
+        if number in refused and tries < 3:
+            raise Away
+        return number
+
+    monkeypatch.setattr(Window, "_start_ready", one_at_a_time)
+    assert service.threaded(call).collect() == NUMBERS
+    assert seen[0] == begun
+    assert seen[-1] == ROWS
+
+
+def test_a_last_try_at_the_end_of_the_rows_stays_rather_than_repeat_a_finished_call(service):
+    def call(number, tries):
+        if number == ROWS - 1:
+            service.wait_until(lambda: ROWS - 2 in service.ended and service.ended.count(ROWS - 3) > 1)
+        if number == ROWS - 3:
+            service.wait_until(lambda: ROWS - 2 in service.ended)
+        if number in (ROWS - 3, ROWS - 1) and tries < 3:
+            raise ConnectionError
+        return number
+
+    assert service.threaded(call).collect() == NUMBERS
+    assert service.repeated() == {ROWS - 3: 3, ROWS - 1: 3}

@@ -12,7 +12,7 @@ import numpy as np
 import pytest
 
 from mapreduce.records.readers.rows import Row
-from mapreduce.tasks.calls.snapshots import MAX_DEPTH, Snapshot, held, released
+from mapreduce.tasks.calls.row_snapshots import MAX_DEPTH, RowSnapshot, held, released
 
 Pair = namedtuple("Pair", "left right")
 
@@ -84,7 +84,7 @@ def test_a_changed_row_is_copied_and_restored_as_it_was(kind, is_nested):
     make, change = CHANGES[kind]
     part = make()
     row = ("key", {"part": part}) if is_nested else part
-    before, snapshot = repr(row), Snapshot(row)
+    before, snapshot = repr(row), RowSnapshot(row)
     assert not snapshot.has_changed
     change(part)
     assert snapshot.has_changed
@@ -96,7 +96,7 @@ def test_a_changed_row_is_copied_and_restored_as_it_was(kind, is_nested):
 
 
 def test_a_slot_that_was_empty_is_emptied():
-    snapshot = Snapshot(row := Slotted())
+    snapshot = RowSnapshot(row := Slotted())
     row.late = 1
     assert snapshot.restore()
     assert not hasattr(row, "late")
@@ -107,7 +107,7 @@ def test_a_slot_that_was_empty_is_emptied():
 )
 def test_a_copy_has_the_very_object_that_compares_by_identity(sentinel):
     row = {"value": sentinel, "others": []}
-    for copy in (Snapshot(row).copy(), *released([held(row)])):
+    for copy in (RowSnapshot(row).copy(), *released([held(row)])):
         assert copy["value"] is sentinel
         assert copy["others"] is not row["others"]
 
@@ -124,7 +124,7 @@ def test_a_copy_shares_and_refers_to_itself_as_its_row_does():
     shared = []
     row = {"a": shared, "b": shared}
     row["self"] = row
-    copy = Snapshot(row).copy()
+    copy = RowSnapshot(row).copy()
     assert copy["a"] is copy["b"] is not shared
     assert copy["self"] is copy
 
@@ -138,7 +138,7 @@ def test_a_copy_shares_and_refers_to_itself_as_its_row_does():
     ],
 )
 def test_a_part_that_only_its_pickle_shows_is_replaced_if_it_has_changed(part, change):
-    snapshot = Snapshot([part])
+    snapshot = RowSnapshot([part])
     assert snapshot.restored()[0] is part
     change(part)
     assert not snapshot.restore()
@@ -147,7 +147,7 @@ def test_a_part_that_only_its_pickle_shows_is_replaced_if_it_has_changed(part, c
 
 @pytest.mark.parametrize("part", [threading.Lock(), (one for one in "ab")])
 def test_a_row_with_what_cannot_be_pickled_is_never_restored(part):
-    snapshot = Snapshot({"part": part})
+    snapshot = RowSnapshot({"part": part})
     assert not snapshot.is_complete
     assert not snapshot.restore()
     assert snapshot.copy()["part"] is part
@@ -157,7 +157,7 @@ def test_a_deep_row_is_copied_too():
     row = innermost = []
     for _ in range(3 * MAX_DEPTH):
         row = [row]
-    before, snapshot = repr(row), Snapshot(row)
+    before, snapshot = repr(row), RowSnapshot(row)
     innermost.append(1)
     assert repr(snapshot.restored()) == before
 
@@ -167,7 +167,7 @@ def test_a_loop_over_a_restored_row_misses_no_key():
     del row["gone"]  # filling the dict anew would close this gap, and shift the loop
     keys = iter(row)
     next(keys)
-    snapshot = Snapshot(row)
+    snapshot = RowSnapshot(row)
     row["a"] = 3
     snapshot.restore()
     assert list(keys) == ["b"]

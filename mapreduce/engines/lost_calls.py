@@ -2,6 +2,8 @@
 
 The job's trace has the rows that each attempt has passed. Those of a running attempt are as of its last
 report.
+
+Shell: asks for a trace.
 """
 
 from __future__ import annotations

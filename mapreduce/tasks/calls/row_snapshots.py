@@ -36,7 +36,7 @@ from mapreduce.errors import BadValue
 from mapreduce.records.readers.rows import Row
 from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 
-__all__ = ["Snapshot", "can_change", "held", "is_flat", "released"]
+__all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
 
 MAX_DEPTH = 50  # a part below it is pickled
 
@@ -80,7 +80,7 @@ class _Part(NamedTuple):
     fields: list[Any]
 
 
-class Snapshot:
+class RowSnapshot:
     """What a row holds now.
 
     Attributes:
@@ -95,6 +95,11 @@ class Snapshot:
         self._parts: dict[int, _Part] = {}
         if type(row) not in SCALARS:
             self._note(row, 0)
+
+    @property
+    def size(self) -> int:
+        """The number of its parts."""
+        return len(self._parts)
 
     @property
     def has_changed(self) -> bool:
@@ -191,13 +196,13 @@ def held(result: Any) -> Any:
         return result
     if is_flat(result):
         return type(result)(result)
-    snapshot = Snapshot(result)
+    snapshot = RowSnapshot(result)
     return snapshot if snapshot.has_unique_parts else snapshot.copy()
 
 
 def released(results: Iterable[Any]) -> list[Any]:
     """Return `held` results as they were."""
-    return [one.copy() if type(one) is Snapshot else one for one in results]
+    return [one.copy() if type(one) is RowSnapshot else one for one in results]
 
 
 def _array_type() -> Any:

@@ -8,8 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 
-from mapreduce.system.plain_text import counted
-
 __all__ = ["MOST_ROWS", "counter_names", "fallback_warnings", "why_nothing_works"]
 
 MOST_ROWS = 10  # so many may fall back without any sign that the function can work
@@ -38,7 +36,7 @@ def why_nothing_works(counters: Mapping[str, int]) -> str:
 def fallback_warnings(counters: Mapping[str, int]) -> list[str]:
     """Return a line for each function whose fallback has run in a job."""
     return [
-        f"warning: {_place(function)} gave {counted(rows, 'row')} to its fallback"
+        f"warning: {_place(function)} gave {rows:,} {'row' if rows == 1 else 'rows'} to its fallback"
         for function, rows in _fallen(counters)
     ]
 

@@ -1,0 +1,280 @@
+"""`fallback=` gives a row its result once nothing else can, and never hides that nothing works."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.engines.local.job_run import JobRun
+from mapreduce.tasks import function_state
+from mapreduce.tasks.calls import retry_rule
+from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import failing
+from tests.mapreduce.tasks.calls.test_statuses import error_with
+from tests.mapreduce.tasks.calls.test_whole_tasks import of_iterators, slow, yielding
+from tests.mapreduce.tasks.division.scenes import ROWS
+
+ALWAYS = 10**6
+
+
+def nothing(_row, _error):
+    return None
+
+
+def without(rows):
+    return [None if number in rows else number for number in range(ROWS)]
+
+
+def answering(scene, statuses):
+    def service(line):
+        scene.call(line, 0.1)
+        if status := statuses.get(int(line)):
+            raise error_with(status=status)
+        return int(line)
+
+    return service
+
+
+@pytest.fixture(autouse=True)
+def inline(busy, tmp_path, monkeypatch):
+    monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: False)
+    with rr.session(inline=True, keep_in=tmp_path / "kept") as session:
+        yield session
+
+
+@pytest.fixture(params=[{}, {"threads": True}], ids=["slot", "threads"])
+def options(request, monkeypatch):
+    if request.param:
+        monkeypatch.setattr(retry_rule, "FIRST_PAUSE_S", 0.0)
+    return request.param
+
+
+def test_it_gets_the_whole_row_and_the_last_error_after_the_usual_pauses(busy, inline, capsys):
+    def service(key, value):
+        busy.call(key, 0.1)
+        if key == 3:
+            raise ConnectionError(rr.task.attempt)
+        return value
+
+    pairs = rr.items([(key, -key) for key in range(5)], per_task=5)
+    rows = pairs.map(service, fallback=lambda row, error: (row, repr(error)))
+    assert rows.collect() == [0, -1, -2, ((3, -3), "ConnectionError(3)"), -4]
+    assert busy.pauses == pytest.approx([0, 6], rel=0.1)
+    assert inline.reports[-1]["retried_calls"] == 2
+    first, last = (line for line in capsys.readouterr().err.splitlines() if line.startswith("warning"))
+    assert "record 4, and gives the row to its fallback: ConnectionError: 3" in first
+    assert last.endswith("gave 1 row to its fallback")
+    assert rows.counters() == {}
+
+
+@pytest.mark.parametrize(("error", "first", "pauses"), [(ValueError, 0, 0), (OSError, 0, 1), (OSError, 1, 0)])
+def test_a_quick_function_does_not_pause_unless_its_first_error_may_be_an_outage(busy, error, first, pauses):
+    bad = range(first, ROWS, 10)
+    rows = rr.read(busy.gzipped()).map(failing(dict.fromkeys(bad, ALWAYS), error), fallback=nothing)
+    assert rows.collect() == without(bad)
+    assert sum(pause > 0 for pause in busy.pauses) == pauses
+
+
+def test_it_acts_after_any_number_of_quick_rows_and_before_take():
+    rows = rr.items(range(30_000), per_task=30_000).map(lambda n: 1 // (n % 29_999), fallback=nothing)
+    assert rows.take(2) == [None, 1]
+    assert rows.collect()[-1] is None
+
+
+def test_with_one_attempt_it_acts_at_once(busy, options):
+    busy.max_attempts = 1
+    assert rr.read(busy.gzipped()).map(slow(busy, {5: 1}), fallback=nothing, **options).collect() == without(
+        [5]
+    )
+
+
+@pytest.mark.parametrize(("status", "calls"), [(400, 1), (404, 1), (402, 1), (401, 2), (408, 3), (500, 3)])
+def test_a_lasting_status_goes_to_it_at_once(busy, options, status, calls):
+    rows = rr.read(busy.gzipped()).map(answering(busy, {50: status}), fallback=nothing, **options)
+    assert rows.collect() == without([50])
+    assert len(busy.calls) == ROWS - 1 + calls
+
+
+def test_a_refusal_without_a_header_waits_two_minutes_and_then_has_its_attempts(busy):
+    rows = rr.read(busy.gzipped()).map(answering(busy, {50: 429}), fallback=nothing)
+    assert rows.collect() == without([50])
+    assert busy.pauses == pytest.approx([1, 2, 4, 8, 16, 32, 57, 0, 6], rel=0.1)
+
+
+def test_over_ten_rows_in_succession_with_401_or_402_fail_the_job(busy, options):
+    def run(statuses):
+        return rr.read(busy.gzipped()).map(answering(busy, statuses), fallback=nothing, **options).collect()
+
+    statuses = {number: 401 + number % 2 for number in range(50, 72)}
+    assert run(statuses | {60: 0, 71: 404}) == without({*statuses} - {60})
+    with pytest.raises(rr.TaskFailed, match=r"401 or 402 for 11 rows in succession.*line 61"):
+        run(statuses)
+
+
+@pytest.mark.parametrize("rows", [10, 11])
+def test_if_over_ten_rows_fall_back_and_none_works_the_last_output_stays(tmp_path, options, rows):
+    rr.items([1]).write(tmp_path / "out")
+    fallen = (
+        rr.items(range(rows)).map(str, fallback=nothing).map(lambda n: 1 / n, fallback=nothing, **options)
+    )
+    if rows == 10:
+        fallen.write(tmp_path / "out", overwrite=True)
+        return
+    with pytest.raises(rr.TaskFailed, match="failed for all 11 rows"):
+        fallen.write(tmp_path / "out", overwrite=True)
+    assert rr.read(tmp_path / "out").collect() == ["1"]
+
+
+def test_a_stored_result_shows_that_it_works_and_only_the_other_rows_are_tried_again(busy, options):
+    statuses = dict.fromkeys(range(50, 70), 404)
+    service = answering(busy, statuses)
+
+    def run(fallback):
+        busy.calls.clear()
+        rows = rr.read(busy.gzipped()).map(
+            service, cache="c", ignore_edits=True, fallback=fallback, **options
+        )
+        return rows.collect(), len(busy.calls)
+
+    assert run(nothing) == (without(statuses), ROWS)
+    assert run(lambda _row, _error: None) == (without(statuses), 20)
+    statuses.clear()
+    assert run(nothing) == (without([]), 20)
+
+
+def test_it_is_no_part_of_a_cache_s_version(capsys):
+    for fallback in (None, nothing, lambda row, _: row):
+        rr.items(["1"]).map(int, cache="c", fallback=fallback).collect()
+    assert capsys.readouterr().err.count("reused 1 row") == 2
+
+
+@pytest.mark.parametrize("size", [None, 4])
+def test_under_redo_the_old_result_wins(options, size):
+    def run(rows, function, **more):
+        more |= {"cache": "c", "ignore_edits": True, **options}
+        if size is None:
+            return rr.items(rows).map(function, fallback=nothing, **more).collect()
+        batches = rr.items(rows, per_task=4).map_batches(
+            lambda some: map(function, some), size=size, fallback=lambda some, _: [None] * len(some), **more
+        )
+        return batches.collect()
+
+    assert run([1, 2], lambda n: -n) == [-1, -2]
+    assert run([1, 3, 2, 3], lambda n: n / 0, redo=lambda result: result == -1) == [-1, None, -2, None]
+    assert run([1, 2], lambda n: n) == [-1, -2]
+
+
+def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
+    rows = rr.items([1, 2], per_task=2).map_batches(lambda _: 1 / 0, cache="c", fallback=lambda *_: [0])
+    with pytest.raises(rr.JobDefinitionError, match="got 2 rows, and gave 1 result"):
+        rows.collect()
+
+
+def test_a_generator_s_earlier_results_are_replaced(busy):
+    function = yielding(slow(busy, {0: 1, 1: ALWAYS}))
+    rows = rr.items(["0", "1", "2"], per_task=3).flat_map(function, fallback=lambda line, _: iter([line * 2]))
+    assert rows.collect() == ["0", "11", "2"]
+
+
+@pytest.mark.parametrize("source", [{}, {"whole_files": True}], ids=["divisible", "whole"])
+def test_a_row_that_cannot_be_restored_is_made_again_for_each_try(busy, source):
+    rows = of_iterators(rr.read(busy.gzipped(), **source), slow(busy, {50: ALWAYS}), fallback=nothing)
+    assert rows.collect() == without([50])
+    assert [line for line, _ in busy.calls].count("50") == 3
+
+
+@pytest.mark.parametrize("skips", [{}, {"on_bad_record": "skip:9"}])
+def test_if_it_raises_the_job_fails_at_once(busy, options, skips):
+    service = answering(busy, {0: 404})
+    rows = rr.items(["0"]).map(service, fallback=lambda row, _: {}[row], **options, **skips)
+    with pytest.raises(rr.TaskFailed, match=r"the fallback of map\(service\).*KeyError: '0'") as failed:
+        rows.collect()
+    assert len(busy.calls) == 1
+    assert "{}[row]" in failed.value.details
+
+
+def fatal(scene, rows):
+    call = failing(dict.fromkeys(rows, ALWAYS), MemoryError)
+    return lambda line: scene.call(line, 0.1) or call(line)
+
+
+def text_of(_row, error):
+    return str(error)
+
+
+@pytest.mark.parametrize(
+    "chained",
+    [
+        lambda rows, f: rows.map(f, fallback=text_of),
+        lambda rows, f: rows.map(str, divisible=True).map(f, fallback=text_of),
+        lambda rows, f: rows.flat_map(str.split).map(f, fallback=text_of),
+        lambda rows, f: rows.map(f, fallback=text_of).map_batches(list, size=8),
+        lambda rows, f: rows.map(f, fallback=text_of, on_bad_record="skip:9"),
+    ],
+    ids=["alone", "second", "behind a flat_map", "before batches", "beside skip"],
+)
+def test_a_row_that_crashes_where_others_work_goes_to_it(busy, chained):
+    rows = chained(rr.read(busy.gzipped()), fatal(busy, [50, 51])).collect()
+    assert [None if "MemoryError" in str(row) else row for row in rows] == without([50, 51])
+
+
+def test_but_not_if_every_row_crashes_nor_if_another_function_does(busy):
+    with pytest.raises(rr.TaskFailed, match="no other row succeeds"):
+        rr.read(busy.gzipped()).map(fatal(busy, range(ROWS)), fallback=nothing).collect()
+    with pytest.raises(rr.TaskFailed, match=r"line 51.*MemoryError"):
+        rr.read(busy.gzipped()).map(str, fallback=nothing).map(fatal(busy, [50]), divisible=True).collect()
+
+
+def test_a_row_that_falls_back_is_no_witness(busy):
+    def service(line):
+        busy.call(line, 0.1)
+        raise MemoryError if line == "1" else error_with(status=404)
+
+    with pytest.raises(rr.TaskFailed, match="no other row succeeds"):
+        rr.items(["0", "1", "2"]).map(service, fallback=nothing).collect()
+
+
+@pytest.mark.parametrize("attempts", [1, 3])
+def test_a_cancelled_call_needs_another_that_has_succeeded(busy, monkeypatch, attempts):
+    setup = JobRun._setup
+    busy.max_attempts = attempts
+    monkeypatch.setattr(JobRun, "_setup", lambda *given: replace(setup(*given), task_timeout_s=0.02))
+    monkeypatch.setattr(retry_rule, "FIRST_PAUSE_S", 0.0)
+    hung = []
+
+    async def service(line):
+        if line == "0":
+            hung.append(line)
+            await asyncio.Event().wait()
+        return int(line)
+
+    rows = rr.read(busy.gzipped()).map(service, concurrency=2, fallback=nothing)
+    monkeypatch.setattr("mapreduce.tasks.calls.window.CALLS_PER_PLACE", 20)
+    if attempts == 1:
+        with pytest.raises(rr.TaskFailed, match="ran longer"):
+            rows.collect()
+    else:
+        assert rows.collect() == without([0])
+    assert len(hung) == attempts
+
+
+def test_skip_names_it_for_the_errors_of_a_declared_function(capsys):
+    for options in ({}, {"divisible": True}):
+        rr.items(["x"]).map(int, on_bad_record="skip:1", **options).collect()
+        assert ("fallback=" in capsys.readouterr().err) == bool(options)
+
+
+@pytest.mark.parametrize(
+    ("define", "problem"),
+    [
+        (lambda rows: rows.map(int, fallback=0), "function of the row and the error"),
+        (lambda rows: rows.map(int, fallback=lambda row: row), "function of the row and the error"),
+        (lambda rows: rows.filter(int, fallback=asyncio.wait_for), "plain function"),
+        (lambda rows: rows.map(int, fallback=nothing, divisible=False), "divisible=False forbids"),
+        (lambda rows: rows.map_tables(list, fallback=nothing), "use map_batches"),
+    ],
+)
+def test_a_wrong_one_is_refused_where_it_is_given(define, problem):
+    with pytest.raises(rr.JobDefinitionError, match=problem):
+        define(rr.items([1]))

@@ -1,0 +1,37 @@
+"""A named keep tries the rows again that have gone to a fallback."""
+
+import subprocess
+import sys
+
+import pytest
+
+SCRIPT = """
+import ringreduce as rr
+
+def service(line):
+    print("called", line, flush=True)
+    if line == "b":
+        raise ValueError
+    return line
+
+with rr.session(workers=1):
+    rows = rr.read("*.txt").map(service, fallback=lambda line, _: line.upper(), OPTIONS)
+    print("rows", *rows.map(str).keep("rows").collect())
+"""
+
+
+@pytest.mark.parametrize("options", ["", "threads=True"])
+def test_a_task_in_which_it_has_run_is_not_reused(tmp_path, options):
+    for name in "ab":
+        (tmp_path / f"{name}.txt").write_text(f"{name}\n")
+    (tmp_path / "job.py").write_text(SCRIPT.replace("OPTIONS", options))
+
+    def run():
+        done = subprocess.run(
+            [sys.executable, "job.py"], cwd=tmp_path, capture_output=True, text=True, check=True
+        )
+        assert "rows a B" in done.stdout
+        return {line[-1] for line in (done.stdout + done.stderr).splitlines() if "called" in line}
+
+    assert run() == {"a", "b"}
+    assert run() == {"b"}

@@ -1,0 +1,214 @@
+"""A declared function is retried where it is, even if its task cannot be divided."""
+
+import os
+import threading
+from collections import Counter
+from dataclasses import replace
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.engines.local.job_run import JobRun
+from mapreduce.job import Step
+from mapreduce.tasks import function_state
+from mapreduce.tasks.attempts import attempt_calls
+from mapreduce.tasks.call_marks import AT
+from mapreduce.tasks.function_state import may_hold_objects
+from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
+from tests.mapreduce.tasks.calls.test_retries import failing
+from tests.mapreduce.tasks.division.scenes import ROWS
+
+FLAKY = {20: 1, 50: 2, 90: 1, 130: 2, 170: 1}
+
+
+def slow(scene, times):
+    call = failing(times)
+    return lambda line: scene.call(line, 0.1) or call(line)
+
+
+def run(job, path, **options):
+    result = job.run(path, inline=True, **options)
+    return len(list(result)), result.report()
+
+
+def whole_mapper(path, f):
+    return run(rr.Job(lambda line: [(f(line), 1)], divisible=True), path, split_bytes=1 << 20)
+
+
+def mapper_with_teardown(path, f):
+    return run(rr.Job(lambda line: [(f(line), 1)], divisible=True, teardown=lambda: None), path)
+
+
+def limited_mapper(path, f):
+    return run(rr.Job(lambda line: [(f(line), 1)], divisible=True), path, limit=ROWS)
+
+
+def only_reducer(path, f):
+    job = rr.Job(lambda line: [(int(line), 1)], lambda key, _: [(f(key), 1)], divisible=True, partitions=1)
+    return run(job, path)
+
+
+def taken(path, f):
+    with rr.session(inline=True) as session:
+        return len(rr.read(path).map(f, divisible=True).take(ROWS)), session.reports[-1]
+
+
+def filter_of_tables(path, f):
+    path.write_text("n\n" + path.read_text())
+    with rr.session(inline=True) as session:
+        rows = rr.read_csv(path).filter(lambda row: f(row["n"]) >= 0, divisible=True)
+        return rows.to_arrow().num_rows, session.reports[-1]
+
+
+def behind_an_undeclared_filter(path, f):
+    path.write_text("x\n" * 20_000 + path.read_text())  # the tape finds the step quick
+    with rr.session(inline=True) as session:
+        rows = rr.read(path, split_bytes=None).filter(str.isdigit).map(f, divisible=True)
+        return rows.count(), session.reports[-1]
+
+
+SHAPES = [whole_mapper, mapper_with_teardown, limited_mapper, only_reducer, taken, filter_of_tables]
+
+
+@pytest.mark.parametrize("shape", [*SHAPES, behind_an_undeclared_filter])
+def test_no_other_call_is_repeated(busy, shape):
+    rows, report = shape(busy.path if shape is not taken else busy.gzipped(), slow(busy, FLAKY))
+    assert (rows, len(busy.calls), report["retried_calls"]) == (ROWS, ROWS + 7, 7)
+    assert [pause for pause in busy.pauses if pause] == pytest.approx([6, 6], rel=0.1)
+
+
+def test_so_it_is_on_an_engine_that_divides_nothing(busy, monkeypatch):
+    setup = JobRun._setup
+    monkeypatch.setattr(JobRun, "_setup", lambda *given: replace(setup(*given), may_divide=False))
+    busy.run(0.1, failing(FLAKY))
+    assert len(busy.calls) == ROWS + 7
+
+
+@pytest.mark.parametrize("is_of_tables", [False, True])
+def test_so_it_is_for_batches_of_a_job_and_for_tables(busy, is_of_tables):
+    busy.max_attempts = 4
+    f = slow(busy, {0: 3})
+    if is_of_tables:
+        with rr.session(inline=True) as session:
+            rr.items([{"n": 1}]).map_tables(lambda table: (f(0), table)[1], divisible=True).collect()
+        report = session.reports[-1]
+    else:
+        _, report = run(rr.Job(rr.batch("text")(lambda _: [(f(0), 1)]), divisible=True), busy.gzipped())
+    assert (report["failed_attempts"], report["retried_calls"]) == (0, 3)
+
+
+@pytest.mark.parametrize("holds_objects", [False, True])
+@pytest.mark.parametrize("shape", [whole_mapper, taken])
+def test_a_bad_row_fails_the_job_and_only_a_stale_process_repeats_the_task(
+    busy, monkeypatch, shape, holds_objects
+):
+    monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: holds_objects)
+    with pytest.raises(rr.TaskFailed, match=r"attempt 3 of 3 at .*line 51") as failed:
+        shape(busy.gzipped(), slow(busy, {50: 9}))
+    calls = Counter(line for line, _ in busy.calls)
+    assert (calls["49"], calls["50"]) == (1 + holds_objects, 3 + holds_objects)
+    assert "whole tasks" not in str(failed.value)
+
+
+LOCK = threading.Lock()
+NAMES = {"a", "b"}
+
+
+class Model:
+    def __call__(self, row):
+        return row
+
+
+def test_a_class_a_setup_and_a_library_s_object_may_be_stale_but_constants_not():
+    steps = [
+        Step(mapper=Model),
+        Step(mapper=str.lower, setup=print),
+        Step(mapper=lambda row: LOCK.locked() or row),
+    ]
+    assert all(may_hold_objects(step, "map") for step in steps)
+    assert not may_hold_objects(Step(mapper=lambda row: os.getpid() and row in NAMES), "map")
+
+
+@pytest.mark.parametrize(
+    ("session", "own", "source", "is_retried"),
+    [
+        ({"divisible": True}, {}, {"split_bytes": 1 << 20}, True),
+        ({"divisible": True}, {}, {"whole_files": True}, False),
+        ({"divisible": False}, {"divisible": True}, {}, False),
+        ({}, {}, {"split_bytes": 1 << 20}, False),
+    ],
+)
+def test_only_a_declaration_that_counts_spares_the_task(busy, session, own, source, is_retried):
+    with rr.session(inline=True, **session):
+        assert rr.read(busy.path, **source).map(slow(busy, {150: 1}), **own).count() == ROWS
+    assert (len(busy.calls) == ROWS + 1) == is_retried
+
+
+def yielding(f):
+    def function(line):
+        yield line
+        f(line)
+
+    return function
+
+
+def of_iterators(rows, f, **options):
+    return rows.map(lambda line: (one for one in [line])).map(lambda lines: f(next(lines)), **options)
+
+
+@pytest.mark.parametrize(
+    ("chained", "remedy"),
+    [
+        (lambda rows, f: rows.flat_map(yielding(f), divisible=True), "return a list"),
+        (lambda rows, f: of_iterators(rows, f, divisible=True), "plain values"),
+        (lambda rows, f: rows.map(f), "pass divisible=True"),
+        (lambda rows, f: rows.map(f, divisible=False), "divisible=False"),
+    ],
+    ids=["it has yielded", "an iterator", "undeclared", "forbidden"],
+)
+def test_where_the_task_must_still_repeat_its_last_error_names_the_remedy(busy, monkeypatch, chained, remedy):
+    monkeypatch.setattr(attempt_calls, "monotonic", lambda: busy.now)
+    rows = chained(rr.read(busy.path, whole_files=True), slow(busy, {20: 1, 50: 1, 90: 1}))
+    with rr.session(inline=True), pytest.raises(rr.TaskFailed, match=f"line 91.*whole tasks.*{remedy}"):
+        rows.count()
+
+
+def test_so_does_that_of_a_crash(tmp_path):
+    def crashing(number):
+        rr.task._caller.note_slow()
+        return os._exit(1) if number == rr.task.attempt else number
+
+    rows = rr.items(range(5), per_task=5).map(crashing, divisible=True)
+    with (
+        rr.session(workers=1),
+        pytest.raises(rr.TaskFailed, match=r"whole tasks.*per_task= keeps them whole"),
+    ):
+        rows.count()
+
+
+def test_a_row_that_cannot_be_restored_is_made_again(busy):
+    with rr.session(inline=True, divisible=True):
+        assert of_iterators(rr.read(busy.gzipped()), slow(busy, FLAKY)).collect() == list(range(ROWS))
+    assert len(busy.calls) == ROWS + 7
+
+
+def test_the_time_limit_counts_for_each_call_and_not_for_its_pause(busy):
+    f, used_s = slow(busy, FLAKY), []
+
+    def timed(line):
+        mark = rr.task._caller.setup.mark
+        used_s.append(busy.now - mark.numbers[AT] if rr.task._caller.limits_each_call else 1e9)
+        return f(line)
+
+    taken(busy.gzipped(), timed)
+    assert max(used_s) == pytest.approx(0)
+
+
+def test_a_quick_function_soon_gets_its_rows_directly(busy):
+    def is_followed(_):
+        return any(inner.is_followed for inner in rr.task._caller.inner_calls.values())
+
+    with rr.session(inline=True):
+        seen = rr.items(range(20_000), per_task=20_000).map(is_followed, divisible=True).collect()
+    assert seen[1000]
+    assert not seen[-1]
