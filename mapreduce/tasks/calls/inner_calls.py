@@ -29,7 +29,7 @@ from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
 from mapreduce.tasks.calls.tries import Tried
-from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
+from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, LOOK_EVERY_S, SLOW_ROW_S, VALUE_COST_S
 from mapreduce.tasks.division.whole_reasons import JOBS, interface_of, is_ours
 from mapreduce.tasks.ranges.guards import readable_counters
 from mapreduce.tasks.task_files import stay_one
@@ -56,7 +56,8 @@ class _Pace:
 
     @property
     def is_slow(self) -> bool:
-        return self.long_calls > 0 and self.took_s >= self.calls * SLOW_ROW_S
+        has_evidence = self.long_calls > 0 or self.took_s >= LOOK_EVERY_S
+        return has_evidence and self.took_s >= self.calls * SLOW_ROW_S
 
 
 _paces: dict[int, _Pace] = {}  # of the running step, by the function's place in it
@@ -231,7 +232,8 @@ class InnerCall:
         with caller.outside():
             if run is not None:
                 run.note_pace()
-            if took_s >= LONG_CALL_S and (caller.long_calls or self._pace.is_slow):
+            is_sure = took_s >= LONG_CALL_S or self._pace.took_s >= LOOK_EVERY_S
+            if is_sure and (caller.long_calls or self._pace.is_slow):
                 caller.note_slow()
             if not (self._is_declared or (run is not None and run.goes_by_call())):
                 return None

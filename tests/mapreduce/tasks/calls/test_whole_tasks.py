@@ -77,6 +77,13 @@ def test_no_other_call_is_repeated(busy, shape):
     assert [pause for pause in busy.pauses if pause] == pytest.approx([6, 6], rel=0.1)
 
 
+@pytest.mark.parametrize(("call_s", "calls"), [(4e-4, ROWS + 1), (5e-5, ROWS + 191)])
+def test_many_brief_calls_make_a_function_slow_but_not_many_quick_ones(busy, call_s, calls):
+    call = failing({190: 1})
+    whole_mapper(busy.path, lambda line: busy.call(line, call_s) or call(line))
+    assert len(busy.calls) == calls
+
+
 def test_so_it_is_on_an_engine_that_divides_nothing(busy, monkeypatch):
     setup = JobRun._setup
     monkeypatch.setattr(JobRun, "_setup", lambda *given: replace(setup(*given), may_divide=False))
