@@ -46,6 +46,7 @@ from mapreduce.records.inputs.names import PIECES
 from mapreduce.records.values import class_lookup
 from mapreduce.reports.traces.meter import keep_status_open
 from mapreduce.system.failpoints import before_reporting, failpoint, on_hearing, runs_again
+from mapreduce.system.machine import raise_descriptor_limit
 from mapreduce.tasks.attempts.call_batch import end_calls, end_task_of_calls, run_batch
 from mapreduce.tasks.attempts.task_errors import no_debugger
 from mapreduce.tasks.beginning_anew import ContinuedStream, begin_anew
@@ -115,6 +116,7 @@ def main(orders_fd: int) -> None:
     if is_new:
         orders_fd = _prepared(orders_fd)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C is the parent's to handle
+    raise_descriptor_limit()  # an early child has started before its parent did that
     sys.breakpointhook = no_debugger
     analyses.uses_disk = False
     surroundings.collect_warnings()
