@@ -7,7 +7,6 @@ Shell: reads the path of the running task.
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import repeat
 from typing import Any, Literal
@@ -16,6 +15,7 @@ from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.interfaces.datasets.row_loops import (
     as_fields,
+    count_dropped,
 )
 from mapreduce.records.columns.plain_rows import as_dicts
 from mapreduce.records.values.columns import short_repr
@@ -46,7 +46,7 @@ def _wrapped(rows: Iterable[Any]) -> Iterator[Pair]:
 
 
 def _nothing(rows: Iterator[Any]) -> Iterator[Pair]:
-    deque(rows, maxlen=0)
+    count_dropped(rows)
     yield from ()
 
 

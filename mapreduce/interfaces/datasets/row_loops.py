@@ -14,16 +14,19 @@ from operator import itemgetter
 from types import CoroutineType, FunctionType, MethodType
 from typing import Any, NoReturn
 
+from mapreduce.context import task
 from mapreduce.errors import BadKey
 from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.packing.user_code.whose_code import is_users_file
 from mapreduce.records import compiled
+from mapreduce.records.values.coroutines import refuse_held_coroutine
 from mapreduce.records.values.keys import Pair, normal_key
 from mapreduce.system.our_files import MAPREDUCE_FOLDER
 
 __all__ = [
     "as_fields",
+    "count_dropped",
     "fail_in",
     "filtered_rows",
     "lazy_rows",
@@ -31,6 +34,9 @@ __all__ = [
     "refuse_if_coroutine",
     "suits_core",
 ]
+
+# The counters of the running attempt, which identify it, and the types that `count_dropped` has met.
+_searched: list[Any] = [None, None]
 
 
 def suits_core(function: object) -> bool:
@@ -62,9 +68,20 @@ def fail_in(call: Call, error: Exception) -> NoReturn:
 def refuse_if_coroutine(result: object) -> None:
     """Raise `BadValue` if a function's result is a coroutine."""
     if type(result) is CoroutineType:
-        from mapreduce.records.values.coroutines import refuse_held_coroutine
-
         refuse_held_coroutine(result)
+
+
+def count_dropped(rows: Iterable[object]) -> int:
+    """Count rows that nothing stores. An attempt's first row of each type is searched for a coroutine."""
+    if _searched[0] is not task.counters:
+        _searched[:] = task.counters, set()
+    searched = _searched[1]
+    count = 0
+    for count, row in enumerate(rows, 1):  # noqa: B007
+        if type(row) not in searched:
+            refuse_held_coroutine(row)
+            searched.add(type(row))
+    return count
 
 
 def mapped_rows(call: Call, function: Callable[[Any], Any], rows: Iterator[Any]) -> Iterator[Any]:

@@ -20,6 +20,7 @@ from xxhash import xxh3_64_intdigest
 from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.interfaces.datasets.functions import Call
+from mapreduce.interfaces.datasets.row_loops import count_dropped
 from mapreduce.job import ARROW
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.records.values.columns import short_repr
@@ -49,7 +50,7 @@ def with_path(row: Any) -> tuple[str, Any]:
 
 def counted(rows: Iterable[Any]) -> list[dict[str, int]]:
     """A fold that gives the number of rows."""
-    return [{"rows": sum(1 for _ in rows)}]
+    return [{"rows": count_dropped(rows)}]
 
 
 def counted_table(table: Any) -> list[dict[str, int]]:

@@ -1,10 +1,12 @@
-"""The error for a coroutine that stands where a result should. Only a failing check imports this.
+"""The error for a coroutine that stands where a result should.
 
 It comes from a plain function that calls an async one, such as `lambda url: fetch(url, session)`.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
+from itertools import chain, islice
 from types import CoroutineType
 from typing import Any
 
@@ -13,7 +15,12 @@ from mapreduce.errors import BadValue
 __all__ = ["refuse_held_coroutine"]
 
 SEARCHED_LEVELS = 4
-_HOLDERS: tuple[type[Any], ...] = (list, tuple, type({}.values()))
+SEARCHED_ITEMS = 10_000  # of each level
+_HOLDERS: dict[type, Callable[[Any], Iterable[object]]] = {
+    dict: dict.values,
+    list: list.__iter__,
+    tuple: tuple.__iter__,
+}
 
 
 def refuse_held_coroutine(value: object) -> None:
@@ -24,8 +31,15 @@ def refuse_held_coroutine(value: object) -> None:
             if type(item) is CoroutineType:
                 item.close()  # or Python would warn too
                 raise _error(item.__name__) from None
-        holders = (item.values() if isinstance(item, dict) else item for item in level)
-        level = [item for holder in holders if isinstance(holder, _HOLDERS) for item in holder]
+        level = list(islice(chain.from_iterable(map(_items_of, level)), SEARCHED_ITEMS))
+
+
+def _items_of(value: Any) -> Iterable[object]:
+    """No method of a subclass runs: a count must not change a row, or fail for it."""
+    for base, items in _HOLDERS.items():
+        if issubclass(type(value), base):
+            return items(value)
+    return ()
 
 
 def _error(name: str) -> BadValue:
