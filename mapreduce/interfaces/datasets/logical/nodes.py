@@ -22,7 +22,7 @@ from mapreduce.job import Job, Keep, Step
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.chains import Stage
     from mapreduce.interfaces.datasets.columns.known import Columns
-    from mapreduce.interfaces.datasets.functions import Definition
+    from mapreduce.interfaces.datasets.functions import Call, Definition
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.packing.specs.step_inputs import OwnInputs
     from mapreduce.records.columns.plain_rows import Names
@@ -84,7 +84,8 @@ class Node:
     It only picks or moves the rows of `picked_from`; otherwise `find_columns` may know its columns. It names
     a column that only the folders of `needs_folders_of` have. See `mapreduce.interfaces.datasets.columns`.
 
-    It has the `sorting` of its first parent, unless its verb sets another.
+    It has the `sorting` of its first parent, unless its verb sets another. Earlier actions have passed all
+    its rows to `finished_calls`; see `running.second_actions`.
     """
 
     has_csv_rows: bool = False
@@ -98,6 +99,7 @@ class Node:
     named_columns: tuple[tuple[Node, tuple[str, ...]], ...] = ()  # what its verb names of each source
     sorting: Sorting | None = None
     guessed_columns: frozenset[str] = frozenset()  # of the files before it; see `columns.guessed`
+    finished_calls: tuple[Call, ...] = field(default=(), init=False)
 
     def __post_init__(self) -> None:
         if self.parents:

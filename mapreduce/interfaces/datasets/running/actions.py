@@ -103,7 +103,9 @@ def flowing_rows(session: Session, node: Node) -> Iterator[Any]:
     if session.options.get("inline") or keeps or needing_jobs(session, [node]):
         return rows(session, node)
     find_layouts(session, [node])
-    return _flowing_rows(session, node, Groundwork(session, [node]))
+    work = Groundwork(session, [node])
+    work.begin()
+    return _flowing_rows(session, node, work)
 
 
 def _flowing_rows(session: Session, node: Node, work: Groundwork) -> Iterator[Any]:
@@ -119,6 +121,7 @@ def _flowing_rows(session: Session, node: Node, work: Groundwork) -> Iterator[An
         try:
             for part in job:
                 yield from _rows_in(blocks_of(part), planned.closed, session.pickled)
+            work.succeed()
         except FileNotFoundError:
             job.future.result()  # a job that fails removes its parts
             raise
@@ -207,7 +210,8 @@ def take(session: Session, node: Node, count: int, *, pickled: bool = False) -> 
         return compiler.first_rows(flows[0], count - len(found))
 
     first = _first_node(node)
-    with Groundwork(session, [node], pickled=pickled) as work, holding_none_warnings() as counts:
+    work = Groundwork(session, [node], pickled=pickled, stops_behind=first)
+    with work, holding_none_warnings() as counts:
         window = Window(0, 1) if isinstance(first, Read) and not reads_stdin([first]) else None
         if window is not None and (cached_stages([node]) or _overlaps_on_files(node)):
             found = _tried_rows(session, work, node, count, opens_pickles=pickled or session.pickled)

@@ -54,6 +54,7 @@ from mapreduce.interfaces.datasets.rules.facts import Facts, Measure, Weigh
 from mapreduce.interfaces.datasets.running import table_readings
 from mapreduce.interfaces.datasets.running.plan_runs import measured_bytes, run_plan, weighed_table
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
+from mapreduce.interfaces.datasets.running.second_actions import note_complete, warn_of_repeats
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import Keep, Step
 from mapreduce.packing.specs.step_inputs import Window
@@ -118,7 +119,8 @@ class Groundwork:
     """What the job of an action needs beforehand, and how that job runs. Use it in a `with` statement.
 
     With `feeds_job`, its rows are the right table of a later job. With `shows_parts`, the user gets them by
-    task, so even a task without rows must stay.
+    task, so even a task without rows must stay. With `stops_behind`, the nodes behind that one get only
+    their first rows.
 
     Attributes:
         rights: It holds the right table of each broadcast join.
@@ -133,6 +135,7 @@ class Groundwork:
         pickled: bool = False,
         feeds_job: bool = False,
         shows_parts: bool = False,
+        stops_behind: Node | None = None,
     ) -> None:
         self.rights: dict[Node, RightTable] = {}
         self.resolved: dict[Node, Node] = {}
@@ -148,9 +151,12 @@ class Groundwork:
         self._feeds_job = feeds_job
         self._may_skip_files = session.optimizes and not (shows_parts or session.options.get("keep"))
         self._readings: dict[Node, list[table_readings.Reading]] = {}
+        self._stops_behind = stops_behind
+        self._whole_nodes: list[Node] = []
 
     def __enter__(self) -> Self:
         check_caches(self._ends)  # before an earlier job stores results
+        self.begin()
         computed: dict[Node, RightTable] = {}
         self._readings = table_readings.readings_for(self._session, _nodes_of_job(self._session, self._ends))
         find_layouts(self._session, self._ends)
@@ -174,9 +180,24 @@ class Groundwork:
             raise
         return self
 
-    def __exit__(self, *_: object) -> None:
+    def __exit__(self, failure: object, *_: object) -> None:
         self._stack.close()
         self._lease = Lease(())
+        if failure is None:
+            self.succeed()
+
+    def begin(self) -> None:
+        """Warn of the calls that the job repeats. A `with` statement does that, and calls `succeed`."""
+        if self._session.options.get("keep") or self._session.options.get("limit"):
+            return  # the job may leave rows out, or reuse their results
+        nodes = _nodes_of_job(self._session, self._ends)
+        warn_of_repeats(self._ends, nodes)
+        last = self._stops_behind
+        self._whole_nodes = nodes if last is None else _nodes_of_job(self._session, [last])
+
+    def succeed(self) -> None:
+        """Remember the functions that have had all their rows."""
+        note_complete(self._whole_nodes)
 
     def _right_table(self, node: Node) -> RightTable:
         from mapreduce.steps.step_joins import fits_columns, write_side_file
