@@ -190,9 +190,9 @@ class Attempt(AttemptDivision):
             most_spills=self._most_spills,
             label=f"{self._setup.step}/{self._name}",
             # Where the system tells what is really used, the estimate only has to be roughly right.
-            spill_bytes=self._setup.memory_bytes // (2 if resident_bytes() else 4),
+            spill_bytes=self._shuffle_bytes // (2 if resident_bytes() else 4),
             memory_is_short=lambda: resident_bytes() > self._setup.memory_bytes * 6 // 10,
-            fan_in=fan_in_for(self._setup.memory_bytes // 3),
+            fan_in=fan_in_for(self._shuffle_bytes // 3),
             observe=heavy.observe,
             # A failure of the job's own partitioner must not be blamed on the record that was read last.
             early_pairs=EARLY_PAIRS if self._step.partitioner is None else None,

@@ -59,6 +59,8 @@ BATCH_BYTES = 256 << 10
 # A batch mapper repays its overhead over more records.
 LARGE_BATCH_BYTES = 8 << 20
 PROGRESS_INTERVAL_S = 0.2
+# The user has asked for no shuffle around a waiting function, and its calls are slower than a disk.
+DEALING_BYTES = 64 << 20
 
 
 class AttemptInput:
@@ -104,6 +106,13 @@ class AttemptInput:
         self._setup_s = 0.0
         self._is_set_up = False
         self._failed_reads: list[Exception] = []
+
+    @property
+    def _shuffle_bytes(self) -> int:
+        """The memory of which a shuffle's buffers take their shares."""
+        if getattr(self._step.partitioner, "deals_rows", False):
+            return min(self._setup.memory_bytes, DEALING_BYTES)
+        return self._setup.memory_bytes
 
     @property
     def left_out(self) -> list[str]:

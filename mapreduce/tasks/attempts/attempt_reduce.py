@@ -105,7 +105,7 @@ class AttemptReduce(AttemptOutput):
 
     def _key_ranges(self, order: ReduceOrder) -> Iterator[KeyRange]:
         done_bytes = 0
-        for one in key_ranges(order.runs, self._files, self._setup.memory_bytes // 3):
+        for one in key_ranges(order.runs, self._files, self._shuffle_bytes // 3):
             self._advance(done_bytes)
             yield one
             self._forget_position()

@@ -129,6 +129,9 @@ def _partition_of(key: tuple[int, ...], partitions: int) -> int:
     return min(key[0], partitions - 1)
 
 
+vars(_partition_of)["deals_rows"] = True  # so its shuffles take little memory
+
+
 # -- in the tasks ----------------------------------------------------------------------------------------
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gzip
 import shutil
+import tracemalloc
 from collections.abc import Callable
 from itertools import product
 from operator import add
@@ -303,3 +304,18 @@ def test_a_task_that_gets_no_row_from_an_earlier_step_keeps_its_part(more):
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_no_form_shows_in_a_random_program(seed):
     assert waiting_programs.problem(seed) == ""
+
+
+@pytest.mark.slow
+@pytest.mark.gate
+def test_results_that_are_in_order_do_not_pile_up_in_memory(monkeypatch):
+    monkeypatch.setattr("mapreduce.tasks.attempts.attempt_input.DEALING_BYTES", 16 << 20)
+    monkeypatch.setattr("mapreduce.tasks.calls.window.CALLS_PER_PLACE", 1)
+    pages = rr.items(range(250)).map(lambda n: bytes([n]) * (1 << 18), threads=True, concurrency=1)
+    tracemalloc.start()
+    try:
+        with on_slots(1):
+            assert pages.map(lambda page: page[0]).collect() == list(range(250))
+        assert tracemalloc.get_traced_memory()[1] < 45 << 20
+    finally:
+        tracemalloc.stop()
