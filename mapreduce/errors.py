@@ -39,6 +39,8 @@ class Cause(StrEnum):
     """An input file is cut off, or its bytes have changed; see `mapreduce.records.inputs.damage`."""
     MIXED_TYPES = "mixed_types"
     """No one Arrow type holds all values of a column."""
+    UNSTORABLE_RESULT = "unstorable_result"
+    """A dataset's function has given a row that no plan of its job could store."""
     CONTESTED = "contested"
     """A file cannot be named just now, and the same request may succeed in a moment."""
     REPORT_TOO_LARGE = "report_too_large"

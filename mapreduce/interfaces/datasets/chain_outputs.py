@@ -12,13 +12,14 @@ from itertools import repeat
 from typing import Any, Literal
 
 from mapreduce.context import task
-from mapreduce.errors import JobDefinitionError
+from mapreduce.errors import BadValue, JobDefinitionError
 from mapreduce.interfaces.datasets.row_loops import (
     as_fields,
     count_dropped,
 )
 from mapreduce.records.columns.plain_rows import as_dicts
 from mapreduce.records.values.columns import short_repr
+from mapreduce.records.values.keeping import refusing
 from mapreduce.records.values.keys import Pair, are_normal_pairs
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.tasks.attempts.user_results import is_pair
@@ -68,7 +69,10 @@ def _keyed(rows: Iterator[Any]) -> Iterator[Pair]:
 def _json(row: Any) -> str:
     from mapreduce.records.outputs.formats import encode_jsonl
 
-    return encode_jsonl([(None, row)]).decode()[len("[null, ") : -len("]\n")]
+    try:
+        return encode_jsonl([(None, row)]).decode()[len("[null, ") : -len("]\n")]
+    except BadValue as error:
+        raise refusing(error, row) from None
 
 
 def _json_lines(rows: Iterator[Any]) -> Iterator[Pair]:

@@ -23,7 +23,7 @@ from mapreduce.records.columns.table import tables_and_rows
 from mapreduce.records.readers.field_types import UndeclaredFloat
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.json_text import plain_of, text_of
-from mapreduce.records.values.keeping import keep, kept_rows
+from mapreduce.records.values.keeping import is_pandas_gap, kept_rows, kept_table_row
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.system.warning_lines import warn
 
@@ -214,25 +214,11 @@ def tables_among(
                     warn(_NO_COLUMNS)
                 yield table.drop_columns(index) if index else table
         else:
-            for chunk in chunks(kept_rows(group, _kept_row), CHUNK_ROWS):
+            for chunk in chunks(kept_rows(group, kept_table_row), CHUNK_ROWS):
                 columns = columns_of(chunk)
                 if not columns:
                     warn(_NO_COLUMNS)
                 yield table_of_values(columns, key, keeps_dtypes=keeps_dtypes)
-
-
-def _kept_row(row: object) -> object:
-    """Return a copy of a row. The gaps of pandas cannot be copied, and become None."""
-    try:
-        return keep(row)
-    except BadValue:
-        if not isinstance(row, dict):
-            raise
-    return keep({name: None if _is_pandas_gap(value) else value for name, value in row.items()})
-
-
-def _is_pandas_gap(value: object) -> bool:
-    return type(value).__name__ in ("NaTType", "NAType")
 
 
 def _array(
@@ -361,7 +347,7 @@ def _as_convertible(value: Any) -> Any:
     """Return a value of a type that Arrow knows. Tuples become structs, as their fields differ in type."""
     if type(value) in _CONVERTIBLE_TYPES:
         return value
-    if _is_pandas_gap(value):
+    if is_pandas_gap(value):
         return None
     if isinstance(value, tuple):
         names = getattr(value, "_fields", None) or [f"_{number + 1}" for number in range(len(value))]

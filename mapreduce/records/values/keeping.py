@@ -15,20 +15,25 @@ from typing import Any
 
 from mapreduce.errors import BadValue
 from mapreduce.records import compiled
+from mapreduce.records.values import pickled
 from mapreduce.records.values.columns import never_changes, short_repr
 from mapreduce.records.values.kinds import ATOMS, built, is_standard_time, kind_of
 from mapreduce.records.values.shown_keys import shown_key
 
 __all__ = [
     "ATOMS",
+    "is_pandas_gap",
     "keep",
     "keep_all",
     "keep_under",
     "kept_lists",
     "kept_pairs",
     "kept_rows",
+    "kept_table_row",
     "never_changes",
     "own_record",
+    "refused_value",
+    "refusing",
 ]
 
 _are_atoms = ATOMS.issuperset
@@ -58,6 +63,8 @@ def keep(value: Any) -> Any:
     if found.is_atom or is_standard_time(value):
         return value
     content = keep(found.apart(value))
+    if found.code == pickled.CODE:
+        return pickled.reopened(value, content)
     return built(found.code, content) if found.code else content
 
 
@@ -76,7 +83,19 @@ def keep_under(key: Any, value: Any) -> Any:
     from mapreduce.records.values.coroutines import refuse_held_coroutine
 
     refuse_held_coroutine(value)
-    raise BadValue(f"under key {shown_key(key)}: {reason}")
+    raise refusing(BadValue(f"under key {shown_key(key)}: {reason}"), value, reason)
+
+
+def refusing(error: BadValue, value: object, reason: str = "") -> BadValue:
+    """Note on an error that it refuses the value that user code has given last. Return the error."""
+    if not getattr(error, "is_of_job", False):  # that one has its own remedy
+        vars(error)["refused"] = short_repr(value), reason or str(error)
+    return error
+
+
+def refused_value(error: BadValue) -> tuple[str, str] | None:
+    """Return the value's text and the reason, if `refusing` has noted them."""
+    return vars(error).get("refused")
 
 
 def keep_all(keys: Iterable[Any], values: list[Any]) -> list[Any]:
@@ -103,6 +122,24 @@ def kept_pairs(pairs: Iterable[Any]) -> list[Any]:
 def kept_rows(rows: Iterable[Any], keep_row: Callable[[Any], Any] = keep) -> Iterator[Any]:
     """Return `map(keep_row, rows)`, for a function that treats plain values as `keep` does."""
     return map(partial(compiled.core.kept_row, keep_row, ATOMS) if compiled.core else keep_row, rows)
+
+
+def kept_table_row(row: object) -> object:
+    """Return a copy of a row for a table. The gaps of pandas cannot be copied, and become None."""
+    try:
+        return keep(row)
+    except BadValue:
+        if isinstance(row, dict):
+            row = {name: None if is_pandas_gap(value) else value for name, value in row.items()}
+    try:
+        return keep(row)
+    except BadValue as error:
+        raise refusing(error, row) from None
+
+
+def is_pandas_gap(value: object) -> bool:
+    """Whether a value is `pandas.NaT` or `pandas.NA`."""
+    return type(value).__name__ in ("NaTType", "NAType")
 
 
 def kept_lists(results: Iterable[Iterable[Any]]) -> list[list[Any]]:

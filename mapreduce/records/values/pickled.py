@@ -17,7 +17,7 @@ from typing import Any
 from mapreduce.errors import BadValue
 from mapreduce.system.sharing import translation
 
-__all__ = ["CODE", "is_pickling", "pickle_of", "pickling", "unpickled"]
+__all__ = ["CODE", "is_pickling", "pickle_of", "pickling", "reopened", "unpickled"]
 
 CODE = 40  # of the msgpack extension
 
@@ -82,3 +82,13 @@ def unpickled(data: bytes) -> Any:
     if (opener := _opener.get()) is None:
         raise BadValue("the rows hold pickled objects; to open them, use session(pickled=True)")
     return opener(data)
+
+
+def reopened(value: object, data: bytes, opener: Callable[[bytes], Any] = unpickled) -> Any:
+    """Open the pickle that this process has just made of a value, or raise `BadValue`."""
+    try:
+        return opener(data)
+    except MemoryError:
+        raise
+    except Exception as error:  # a user's class may fail in any way, and would in every attempt
+        raise BadValue(f"a {type(value).__qualname__} cannot be unpickled: {error}") from None

@@ -18,6 +18,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task as context
+from mapreduce.errors import BadValue
 from mapreduce.fragments import Fragment
 from mapreduce.job import MAP_SIDE, Job, TotalOrder
 from mapreduce.packing.user_code.pickles import opened
@@ -114,6 +115,8 @@ class Attempt(AttemptDivision):
             self._keys = [failed.key]
             self._inside = iter(())
             failure = failed.failure
+        except BadValue as error:
+            failure = self._of_function(error) or error
         raise failure  # out here, so that it keeps its own cause and context
 
     def _run(self, fragment: Fragment | None) -> TaskDone:

@@ -83,6 +83,7 @@ class AttemptInput:
         layout = self._step.slices if isinstance(order, MapOrder) else None  # samples read whole splits
         self._slice = None if layout is None else layout.slices[order.task]
         self._is_joined = layout is not None and layout.is_joined
+        self._deals_rows: bool = getattr(self._step.partitioner, "deals_rows", False)
         self._setup = setup
         self._order = order
         self._tell = tell
@@ -110,9 +111,7 @@ class AttemptInput:
     @property
     def _shuffle_bytes(self) -> int:
         """The memory of which a shuffle's buffers take their shares."""
-        if getattr(self._step.partitioner, "deals_rows", False):
-            return min(self._setup.memory_bytes, DEALING_BYTES)
-        return self._setup.memory_bytes
+        return min(self._setup.memory_bytes, DEALING_BYTES) if self._deals_rows else self._setup.memory_bytes
 
     @property
     def left_out(self) -> list[str]:
@@ -189,7 +188,8 @@ class AttemptInput:
             return streams
         from mapreduce.tasks.attempts.slice_records import packed
 
-        return iter((packed(chain.from_iterable(streams), self._slice.split),))
+        gives = getattr(self._step.mapper, "gives", "")
+        return iter((packed(chain.from_iterable(streams), self._slice.split, gives),))
 
     def _mapped(self, split: Split) -> Iterator[Iterable[Pair]]:
         """Map the records of a split; gives one stream of all pairs, or one a batch of a batch mapper.

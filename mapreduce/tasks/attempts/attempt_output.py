@@ -191,9 +191,20 @@ class AttemptOutput(AttemptInput):
     def _writing_values(self) -> Iterator[None]:
         try:
             yield
-        except BadValue:
-            self._forget_position()  # it names its key; what was read last is another one
+        except BadValue as error:
+            if self._of_function(error) is None:
+                self._forget_position()  # it names its key; what was read last is another one
             raise
+
+    def _of_function(self, error: BadValue) -> BadValue | None:
+        """Return a better error, if a dataset's function has just given a row that cannot be stored."""
+        step = self._planned_step
+        only_moves_rows = self._is_joined or self._deals_rows
+        if not isinstance(self._order, MapOrder) or not (step.map_only or only_moves_rows):
+            return None
+        from mapreduce.tasks.attempts.unstorable_results import of_function
+
+        return of_function(error, step.mapper)
 
     def _measure(self, output: Iterator[Any]) -> None:
         """Count the bytes that a later step would read of this output, and leave its part empty."""

@@ -16,8 +16,8 @@ from mapreduce.context import task
 from mapreduce.errors import BadValue, InputError, SlicesNotJoined
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.readers.batches import Batch, DerivedBatch
-from mapreduce.records.values.pickled import pickle_of
 from mapreduce.slices import Slice
+from mapreduce.tasks.attempts.unstorable_results import check_output, pickle_and_copy
 
 __all__ = ["packed", "sliced_batches", "unpacked"]
 
@@ -82,15 +82,22 @@ def _uncounted() -> Iterator[None]:
         task.counters = counters
 
 
-def packed(output: Iterable[object], split: int) -> Iterator[tuple[int, list[bytes]]]:
-    """Yield (the split's number, pickles). Each value is pickled at once, as user code may reuse it."""
+def packed(output: Iterable[object], split: int, gives: str) -> Iterator[tuple[int, list[bytes]]]:
+    """Yield (the split's number, pickles). Each value is pickled at once, as user code may reuse it.
+
+    Raises:
+        SlicesNotJoined: a value cannot travel, but a whole split might store it; `gives` is its `Chain`'s.
+    """
     pickles: list[bytes] = []
     size_bytes = 0
     for value in output:
         try:
-            data = pickle_of(value)
+            data, copy = pickle_and_copy(value)
         except BadValue as error:
+            check_output(value, gives)
             raise SlicesNotJoined(str(error)) from None
+        if not pickles:  # a sample, since a copy of each would slow quick functions
+            check_output(copy, gives)
         pickles.append(data)
         size_bytes += len(data)
         if size_bytes >= BATCH_BYTES:

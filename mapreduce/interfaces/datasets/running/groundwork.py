@@ -277,6 +277,8 @@ class Groundwork:
 
     def falls_back(self, compiler: Compiler, error: JobError, rules: Sequence[str] = ()) -> bool:
         """Whether a job may have failed for a broadcast, slices or verbs on tables. Later ones go without."""
+        if error.cause_code is Cause.UNSTORABLE_RESULT:
+            return False
         is_refused = isinstance(error, BadKey | BadValue | JobDefinitionError)
         if small_sides.NAME in rules and (is_refused or error.cause_code is Cause.OUT_OF_MEMORY):
             self._may_broadcast = False

@@ -11,7 +11,8 @@ Why it cannot show
 ------------------
 1. The second shuffle sorts by origin, and keeps the order of one row's results. So the last step has the
    tasks and rows that the original would have had, also those tasks that have no row or no result.
-2. A row travels as a pickle, with its file and its place there. If one cannot, the action runs undealt.
+2. A row travels as a pickle, with its file and its place there. If one cannot, the action runs undealt. But a
+   result that the last step could not store either way is refused when it comes.
 3. A batch is formed in the first step, and travels as one row.
 4. A function that asks for its task is not dealt.
 
@@ -27,16 +28,20 @@ from typing import Any
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue, SlicesNotJoined
+from mapreduce.interfaces.datasets.chain_outputs import FORMS, Gives
 from mapreduce.interfaces.datasets.chains import DEALT, Chain, Stage
 from mapreduce.interfaces.datasets.functions import Call
+from mapreduce.interfaces.datasets.row_loops import count_dropped
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verb_functions import labelled, task_number
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.job import Step, identity
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, OwnInputs
+from mapreduce.records.values.keeping import keep, refusing
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.slice_records import unpacked
+from mapreduce.tasks.attempts.unstorable_results import check_output, pickle_and_copy
 
 __all__ = ["can_deal", "dealt"]
 
@@ -44,6 +49,7 @@ Dealt = tuple[tuple[int, ...], tuple[bytes, str, str | None, bytes]]
 """A key that ends with a row's origin; `DEALT`, the row's place, its file if known, and its pickle."""
 Mark = tuple[tuple[int, ...], None]
 """It stands for a task that may have no row. Its key ends with the task's number and -1."""
+_STORED_AS_IT_IS = ("rows", "located")
 
 
 def can_deal(step: Step) -> bool:
@@ -87,7 +93,8 @@ def dealt(name: str, step: Step, shares: int, tasks: int | None, workers: int | 
         pieces=shares,
         cuts="even",
     )
-    around = _ours("flat_map", _opened_rows, "dealt rows"), stage, _ours("map", _packed_result, "collect")
+    collecting = _ours("map", partial(_checked_result, chain.gives), "collect")
+    around = _ours("flat_map", _opened_rows, "dealt rows"), stage, collecting
     calls = replace(
         moving,
         mapper=_Calls(around, gives="as is", reads="PAIRS"),
@@ -97,6 +104,7 @@ def dealt(name: str, step: Step, shares: int, tasks: int | None, workers: int | 
         task_timeout_s=step.task_timeout_s,
         needs=step.needs,
         backups=step.backups,
+        pickles=step.pickles,
         divisible=True,
         partitions=tasks or SPREAD_TASKS,
         pieces=1 if tasks else 0,
@@ -159,9 +167,13 @@ def _packed(key: tuple[int, ...], row: object, place: str) -> Dealt:
     try:
         return key, (DEALT, place, vars(task).get("input_path"), pickle_of(row))
     except BadValue as cause:
-        error = SlicesNotJoined(str(cause))
-        vars(error)["is_of_job"] = True  # no bad record
-        raise error from None
+        raise _not_joined(cause) from None
+
+
+def _not_joined(cause: BadValue) -> SlicesNotJoined:
+    error = SlicesNotJoined(str(cause))
+    vars(error)["is_of_job"] = True  # no bad record
+    return error
 
 
 def _packed_rows(shares: int, marks_task: bool, rows: Iterator[object]) -> Iterator[Dealt | Mark]:
@@ -175,7 +187,31 @@ def _packed_rows(shares: int, marks_task: bool, rows: Iterator[object]) -> Itera
 
 
 def _packed_result(row: object) -> Dealt:
+    """Stored jobs name it."""
     return _packed(task._origin, row, "")
+
+
+def _checked_result(gives: Gives, row: object) -> Dealt:
+    """Like `_packed_result`, but first do with the row what the last step will."""
+    if gives == "nothing":
+        count_dropped([row])
+        return _packed_result(None)
+    try:
+        data, copy = pickle_and_copy(row)
+    except BadValue as cause:
+        if gives == "pickles":
+            raise refusing(cause, row) from None
+        _check_stores(gives, row)
+        if gives in _STORED_AS_IT_IS:
+            return _packed_result(keep(row))
+        raise _not_joined(cause) from None
+    _check_stores(gives, copy)
+    return task._origin, (DEALT, "", vars(task).get("input_path"), data)
+
+
+def _check_stores(gives: Gives, row: object) -> None:
+    for value in FORMS["rows" if gives in _STORED_AS_IT_IS else gives](iter((row,))):
+        check_output(value, gives)
 
 
 def _opened_row(record: Dealt) -> object:
