@@ -162,7 +162,7 @@ if LEVEL >= 31:  # since 0.12.0
     JOBS["unescaped"] = Job(steps={"only": Step(mapper=Chain((_UNESCAPED,)))})
 
 if LEVEL >= 32:  # since 0.13.0
-    from mapreduce.interfaces.datasets.slicing.dealing import _packed_rows, dealt
+    from mapreduce.interfaces.datasets.slicing.dealing import _packed_result, _packed_rows, dealt
 
     _EDITED = replace(
         _CACHED,
@@ -185,6 +185,11 @@ if LEVEL >= 32:  # since 0.13.0
     _ROWS = _DEALT["only-rows"]
     assert isinstance(_ROWS.mapper, Chain)
     _DEALT["only-rows"] = replace(_ROWS, mapper=Chain((*_ROWS.mapper.stages[:-1], _DEALING)))
+    _CALLS = _DEALT["only-calls"]
+    assert isinstance(_CALLS.mapper, Chain)
+    _COLLECTING = Stage(Call("map", _packed_result))  # likewise; the jobs of 0.13.0 have this one
+    _COLLECTED = replace(_CALLS.mapper, stages=(*_CALLS.mapper.stages[:-1], _COLLECTING))
+    _DEALT["only-calls"] = replace(_CALLS, mapper=_COLLECTED)
     _WIDE = Step(mapper=len, reducer=identity, width=48, piece_width=24, split_width=16)
     JOBS["edited"] = Job(steps={"only": Step(mapper=Chain((_REDONE,)))})
     JOBS["dealt"] = Job(steps=_DEALT)
