@@ -242,6 +242,8 @@ class Step:
         whole_maps, whole_reduces: They name the user's option that keeps these tasks whole, if there is one.
         is_declared_by_run: Its `divisible=True` is an option of the run or the session, and not its own.
         empty_names: The job's code has these names for containers that were empty when it was submitted.
+        exact_rows: In a dataset it is "in": CSV rows and sentinels arrive as they were. It is "out" if later
+            functions get the step's CSV rows too.
     """
 
     mapper: Mapper | None = None
@@ -286,6 +288,7 @@ class Step:
     cuts: str = field(default="", compare=False)
     is_declared_by_run: bool = field(default=False, compare=False)
     empty_names: tuple[str, ...] = field(default=(), compare=False)
+    exact_rows: str = field(default="", compare=False)
 
     @property
     def uses_tables(self) -> bool:

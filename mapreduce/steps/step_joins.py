@@ -31,6 +31,7 @@ from mapreduce.records.columns.plain_rows import (
     rows_of_block,
     table_row,
 )
+from mapreduce.records.readers.rows import LookedUpRow
 from mapreduce.records.shuffle.run_format import (
     ARROW_CODEC,
     ROWS_CODEC,
@@ -38,6 +39,7 @@ from mapreduce.records.shuffle.run_format import (
     decode_block,
     read_payloads,
 )
+from mapreduce.records.values.csv_marks import marked_class, marking
 from mapreduce.steps.csv_fields import is_undeclared, spelled
 from mapreduce.steps.join_columns import count_layout
 from mapreduce.steps.operations import JOINS, Join
@@ -130,8 +132,10 @@ def _rows_in(codec: int, payload: bytes, is_wrapped: bool | None) -> tuple[Names
     if codec in (ARROW_CODEC, ROWS_CODEC):
         rows = rows_of_block(codec, payload)
         return tuple(rows.columns), rows.dicts()
-    keys, _, values = decode_block(codec, payload)
-    return (), list(as_dicts(rows_among_pairs(zip(keys, values, strict=True), is_wrapped), table_row))
+    with marking(marked_class.get() and LookedUpRow, in_copies=False):
+        keys, _, values = decode_block(codec, payload)
+    records = rows_among_pairs(zip(keys, values, strict=True), is_wrapped)
+    return (), list(as_dicts(records, lambda record: dict(table_row(record))))  # names match exactly
 
 
 class BroadcastJoin:

@@ -75,7 +75,7 @@ INTERNAL = {
     "Step": "operation limit gives_tables keep pickles other_rows pieces initializer slices then sides "
     "skips_damaged_files only_measures uses_tables skip_limit map_only without_sides is_sliceable "
     "whole_maps whole_reduces pieces_per_task width piece_width split_width cuts is_declared_by_run "
-    "empty_names",
+    "empty_names exact_rows",
     "SubmitOptions": "kept code",
     "Swarm": "run_job plan_reuse as_engine client",
     "SwarmResult": "deliver fetch_parts",

@@ -114,7 +114,7 @@ def plan(compiler: Compiler, ends: Sequence[Node], action: Action[T], facts: Fac
     closed = action.close(compiler, compiler.flows(ends))
     options = action.options_for(closed)
     facts = facts._replace(run_options=options)
-    job = unsliced = compiler.job(facts.session.side_files)
+    job = unsliced = compiler.job(facts.session.side_files, feeds_job=facts.feeds_job)
     for rule in RULES:
         if isinstance(rule, NodeRule) or not _is_on(rule, facts):
             continue

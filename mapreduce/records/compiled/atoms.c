@@ -84,6 +84,28 @@ Atom atom_of(PyObject *value) {
     return has_type(value, name_uuid, name_UUID) ? UUID : NO_ATOM;
 }
 
+static PyObject *marked_class, *copied_class; /* context variables, held for good */
+
+PyObject *core_follow_csv_marks(PyObject *Py_UNUSED(module), PyObject *args) {
+    PyObject *marked, *copied;
+    if (!PyArg_ParseTuple(args, "O!O!", &PyContextVar_Type, &marked, &PyContextVar_Type, &copied)) return NULL;
+    marked_class = Py_NewRef(marked);
+    copied_class = Py_NewRef(copied);
+    Py_RETURN_NONE;
+}
+
+static bool has_class_in(PyObject *value, PyObject *variable) {
+    PyObject *row_class = NULL;
+    if (variable == NULL || !PyDict_Check(value)) return false;
+    if (PyContextVar_Get(variable, NULL, &row_class) < 0) PyErr_Clear();
+    bool is_row = row_class == (PyObject *)Py_TYPE(value);
+    Py_XDECREF(row_class);
+    return is_row;
+}
+
+bool is_marked_row(PyObject *value) { return has_class_in(value, marked_class); }
+bool is_copied_row(PyObject *value) { return has_class_in(value, copied_class); }
+
 /* -- parts of values --------------------------------------------------------------------------------- */
 
 static int64_t ordinal_of(PyObject *date) {
@@ -235,6 +257,13 @@ static PyObject *new_uuid(PyObject *data) {
 }
 
 PyObject *new_atom(Atom atom, PyObject *content) {
+    if (atom == CSV_ROW) {
+        PyObject *row_class = NULL;
+        if (marked_class == NULL || PyContextVar_Get(marked_class, NULL, &row_class) < 0) return NULL;
+        PyObject *row = row_class != NULL && row_class != Py_None ? PyObject_CallOneArg(row_class, content) : NULL;
+        Py_XDECREF(row_class);
+        return row;
+    }
     if (atom == UUID) return new_uuid(content);
     if (atom == DECIMAL) {
         PyObject *type = loaded(name__decimal, name_Decimal);

@@ -230,8 +230,9 @@ Outcome pack_for_hash(Buffer *buffer, PyObject *key);
 typedef uint64_t Digest(const void *data, size_t size);
 Digest *exported_digest(const char *path);
 
-/* atoms.c.  Each atom's number is the code of its extension, as in values/kinds.py. */
-typedef enum { NO_ATOM = 0, DATETIME = 20, DATE, TIME, TIMEDELTA, DECIMAL, UUID } Atom;
+/* atoms.c.  Each atom's number is the code of its extension, as in values/kinds.py.
+ * A CSV row is no atom, but is decoded like one. */
+typedef enum { NO_ATOM = 0, CSV_ROW = 19, DATETIME, DATE, TIME, TIMEDELTA, DECIMAL, UUID } Atom;
 
 /* Where an atom stands among keys: they sort by these fields in turn, and are one key if all are equal. */
 typedef struct {
@@ -243,6 +244,9 @@ typedef struct {
 
 int prepare_atoms(PyObject *module);
 Atom atom_of(PyObject *value); /* allocates nothing */
+/* Whether a value has `marked_class`, or `copied_class`, of values/csv_marks.py.  They allocate nothing. */
+bool is_marked_row(PyObject *value);
+bool is_copied_row(PyObject *value);
 bool is_atom_key(PyObject *key);
 Outcome place_of_atom(PyObject *key, Place *place);
 Outcome pack_atom(Buffer *buffer, PyObject *value);
@@ -333,6 +337,7 @@ Function core_unpack_marked;                                                   /
 Function core_join_columns, core_next_rows;                                    /* row_blocks.c */
 Function core_csv_lines;                                                       /* cells.c */
 Function core_arrow_buffers, core_columns_of_rows, core_rows_of_columns;       /* converting.c */
+Function core_follow_csv_marks;                                                /* atoms.c */
 Function core_kept;                                                            /* pairs.c */
 Function core_pile, core_kept_pairs, core_kept_lists, core_are_plain_pairs;    /* pairs.c */
 Function core_pack_column, core_encode_msgpack, core_partitions, core_divided; /* packing.c */

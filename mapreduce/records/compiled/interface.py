@@ -286,6 +286,9 @@ class Core(Protocol):
     ) -> list[tuple[bytes, bytes]] | None:
         """Return the wanted columns of CSV, if each line has one field for each flag. Quote -1: none."""
 
+    def follow_csv_marks(self, marked_class: object, copied_class: object, /) -> None:
+        """Take the context variables of `mapreduce.records.values.csv_marks`."""
+
     def use_huge_pages(self) -> None:
         """Put this process's further small objects on transparent huge pages; Linux only."""
 

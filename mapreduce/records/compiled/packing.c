@@ -66,6 +66,11 @@ static Outcome pack_dict(Buffer *buffer, PyObject *dict, Style style, int depth)
 }
 
 static Outcome pack_compound(Buffer *buffer, PyObject *value, Style style, int depth) {
+    if (style == WITH_MARKS && depth + 1 < MAX_DEPTH && !PyDict_CheckExact(value) && is_copied_row(value)) {
+        size_t before = buffer->size;
+        TRY(pack_dict(buffer, value, style, depth + 1));
+        return wrap_in_extension(buffer, before, CSV_ROW);
+    }
     if (!is_sequence(value) && !PyDict_CheckExact(value))
         return style == BARE ? DECLINED : style == AS_KEY ? pack_place(buffer, value) : pack_atom(buffer, value);
     if (depth >= MAX_DEPTH) return DECLINED;

@@ -56,6 +56,7 @@ static Outcome check_never_changes(PyObject *value, PyObject *atoms) {
 
 static PyObject *shallow_copy(PyObject *container) {
     if (PyDict_CheckExact(container)) return PyDict_Copy(container);
+    if (PyDict_Check(container)) return PyObject_CallOneArg((PyObject *)Py_TYPE(container), container);
     if (PyList_CheckExact(container)) return PyList_GetSlice(container, 0, PY_SSIZE_T_MAX);
     PyObject *copy = PyTuple_New(PyTuple_GET_SIZE(container));
     for (Py_ssize_t i = 0; copy != NULL && i < PyTuple_GET_SIZE(copy); i++)
@@ -69,7 +70,7 @@ static Outcome copy_value(PyObject *value, PyObject *atoms, int depth, PyObject 
     Outcome outcome = check_never_changes(value, atoms);
     *copy = outcome == DONE ? Py_NewRef(value) : NULL;
     if (outcome != DECLINED) return outcome;
-    if (depth >= MAX_DEPTH || !(is_sequence(value) || PyDict_CheckExact(value))) return DECLINED;
+    if (depth >= MAX_DEPTH || !(is_sequence(value) || PyDict_CheckExact(value) || is_copied_row(value))) return DECLINED;
     if ((*copy = shallow_copy(value)) == NULL) return FAILED;
     outcome = is_sequence(value) ? copy_items(*copy, atoms, depth) : copy_entries(*copy, atoms, depth);
     if (outcome != DONE) Py_CLEAR(*copy);

@@ -11,8 +11,8 @@
 /* -- storing ----------------------------------------------------------------------------------------- */
 
 static inline Outcome put_row(Buffer *buffer, PyObject *pair, PyObject *atoms) {
-    if (!is_pair(pair) || PyTuple_GET_ITEM(pair, 0) != Py_None || !PyDict_CheckExact(PyTuple_GET_ITEM(pair, 1)))
-        return DECLINED;
+    if (!is_pair(pair) || PyTuple_GET_ITEM(pair, 0) != Py_None) return DECLINED;
+    if (!PyDict_CheckExact(PyTuple_GET_ITEM(pair, 1)) && !is_copied_row(PyTuple_GET_ITEM(pair, 1))) return DECLINED;
     TRY(check_small(pair, atoms));
     size_t before = buffer->size;
     Outcome outcome = pack_marked(buffer, PyTuple_GET_ITEM(pair, 1));
@@ -52,6 +52,10 @@ static inline Outcome read_row(Cursor *in, Row *row) {
     Head head;
     row->whole.data = in->at;
     TRY(read_head(in, &head));
+    if (head.kind == ATOM && in->at[-1] == CSV_ROW) { /* a join takes it as a plain dict */
+        row->whole.data = in->at;
+        TRY(read_head(in, &head));
+    }
     if (head.kind != MAP || head.number > MAX_COLUMNS) return DECLINED;
     row->width = head.number;
     for (size_t i = 0; i < row->width; i++) {

@@ -26,7 +26,7 @@ static Outcome add_weight(PyObject *value, PyObject *atoms, int depth, Py_ssize_
         *total += ITEM_BYTES * Py_SIZE(value);
         for (Py_ssize_t i = 0; i < Py_SIZE(value) && *total < MAX_WEIGHT_BYTES; i++)
             TRY(add_item_weight(items[i], atoms, depth + 1, total));
-    } else if (PyDict_CheckExact(value)) {
+    } else if (PyDict_CheckExact(value) || is_marked_row(value)) {
         PyObject *key, *item;
         *total += 2 * ITEM_BYTES * PyDict_Size(value);
         for (Py_ssize_t at = 0; *total < MAX_WEIGHT_BYTES && PyDict_Next(value, &at, &key, &item);) {

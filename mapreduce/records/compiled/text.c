@@ -84,7 +84,7 @@ static Outcome put_compound_json(Buffer *buffer, PyObject *value, int depth) {
         }
         return put_byte(buffer, ']');
     }
-    if (!PyDict_CheckExact(value)) return put_atom(buffer, value, put_quoted);
+    if (!PyDict_CheckExact(value) && !is_marked_row(value)) return put_atom(buffer, value, put_quoted);
     TRY(put_byte(buffer, '{'));
     PyObject *name, *item;
     for (Py_ssize_t position = 0, i = 0; PyDict_Next(value, &position, &name, &item); i++) {
@@ -207,6 +207,7 @@ static Outcome put_encoded_json(Buffer *buffer, Cursor *in, bool is_name) {
     case FLOAT: memcpy(&number, &head.number, sizeof number); return put_float(buffer, number);
     case STR: TRY(read_text(in, head, &text)); return put_quoted(buffer, text);
     case TUPLE: return put_encoded_json(buffer, in, false);
+    case ATOM: return in->at[-1] == CSV_ROW ? put_encoded_json(buffer, in, false) : DECLINED;
     case ARRAY: case MAP: break;
     default: return DECLINED;
     }

@@ -66,7 +66,7 @@ static inline Outcome read_long_head(Cursor *in, unsigned char tag, Head *head) 
     }
     if (in->at >= in->end) return DECLINED;
     unsigned char code = *in->at++;
-    if (code != EXT_TUPLE) head->kind = code >= DATETIME && code <= UUID ? ATOM : OTHER;
+    if (code != EXT_TUPLE) head->kind = code >= CSV_ROW && code <= UUID ? ATOM : OTHER;
     return DONE;
 }
 

@@ -48,6 +48,12 @@ class Row(dict[str, str]):
             return default
 
 
+class LookedUpRow(Row):
+    """A row among the cells of a broadcast join's right table. Caches have it under the key of a dict."""
+
+    __slots__ = ()
+
+
 class FirstArray(list[Any]):
     """The first line of a file, if it is an array: perhaps it was meant to be all of the file's records."""
 

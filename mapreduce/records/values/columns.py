@@ -22,6 +22,7 @@ import msgpack
 
 from mapreduce.errors import BadValue
 from mapreduce.records import compiled
+from mapreduce.records.values import csv_marks
 from mapreduce.records.values.kinds import ATOMS, PLAIN_KINDS, built, kind_of
 
 _EXT_TUPLE = 1
@@ -50,6 +51,8 @@ def _marker(depth: int) -> Callable[[Any], Any]:
             return msgpack.ExtType(_EXT_TUPLE, pack_marked(list(value), depth + 1))
         if kind is int:
             return msgpack.ExtType(_EXT_BIG_INT, str(value).encode())
+        if kind is csv_marks.marked_class.get():
+            return msgpack.ExtType(csv_marks.CODE, pack_marked(dict(value), depth + 1))
         found = kind_of(kind)
         content = found.apart(value)
         if not found.code:

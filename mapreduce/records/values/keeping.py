@@ -17,8 +17,10 @@ from mapreduce.errors import BadValue
 from mapreduce.records import compiled
 from mapreduce.records.values import pickled
 from mapreduce.records.values.columns import never_changes, short_repr
+from mapreduce.records.values.csv_marks import copied_class
 from mapreduce.records.values.kinds import ATOMS, built, is_standard_time, kind_of
 from mapreduce.records.values.shown_keys import shown_key
+from mapreduce.system.warning_lines import warn
 
 __all__ = [
     "ATOMS",
@@ -59,12 +61,20 @@ def keep(value: Any) -> Any:
         if _are_atoms(map(type, value.values())) and _are_atoms(map(type, value)):
             return value.copy()
         return {keep(key): keep(item) for key, item in value.items()}
+    if (row_class := copied_class.get()) and issubclass(kind, row_class):
+        return row_class(keep(dict(value)))
     found = kind_of(kind)
     if found.is_atom or is_standard_time(value):
         return value
     content = keep(found.apart(value))
     if found.code == pickled.CODE:
-        return pickled.reopened(value, content)
+        copy = pickled.reopened(value, content)
+        if kind is object and copy is not value:
+            warn(
+                "an object() among the rows arrives as another object, so `is` and == fail for it; put it in "
+                "a global, or use None or an enum"
+            )
+        return copy
     return built(found.code, content) if found.code else content
 
 

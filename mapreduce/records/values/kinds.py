@@ -22,7 +22,7 @@ from functools import cache, partial
 from typing import Any, Final, NamedTuple
 
 from mapreduce.errors import BadValue
-from mapreduce.records.values import pickled
+from mapreduce.records.values import csv_marks, pickled
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
@@ -379,6 +379,7 @@ _BUILT: Final[dict[int, Callable[[Any], Any]]] = {
     13: partial(_set_built, set),
     14: partial(_set_built, frozenset),
     18: lambda content: deque(content[1:], content[0]),
+    csv_marks.CODE: csv_marks.csv_row_of,
     20: partial(_moment_built, "datetime"),
     21: lambda ordinal: _module("datetime").date.fromordinal(ordinal),  # noqa: PLW0108  # imports late
     22: partial(_moment_built, "time"),

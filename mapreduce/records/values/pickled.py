@@ -22,18 +22,26 @@ __all__ = ["CODE", "is_pickling", "pickle_of", "pickling", "reopened", "unpickle
 CODE = 40  # of the msgpack extension
 
 _BufferCallback = Callable[[pickle.PickleBuffer], bool] | None
+_Reducer = Callable[[object], tuple[Any, ...]]
 
 _opener: ContextVar[Callable[[bytes], Any] | None] = ContextVar("opens pickles", default=None)
+_sentinels: ContextVar[_Reducer | None] = ContextVar("reduces sentinels", default=None)
+_OBJECT = pickle.SHORT_BINUNICODE + b"\x06object"  # the pickle of a plain object() has its class's name
 
 
 @contextmanager
-def pickling(opener: Callable[[bytes], Any] | None) -> Iterator[None]:
-    """Within the block, values without a form of their own travel as pickles; with None, they do not."""
-    token = _opener.set(opener)
+def pickling(opener: Callable[[bytes], Any] | None, sentinels: _Reducer | None = None) -> Iterator[None]:
+    """Within the block, values without a form of their own travel as pickles; with None, they do not.
+
+    Args:
+        sentinels: It returns how to pickle a plain `object()`.
+    """
+    opening, reducing = _opener.set(opener), _sentinels.set(sentinels)
     try:
         yield
     finally:
-        _opener.reset(token)
+        _sentinels.reset(reducing)
+        _opener.reset(opening)
 
 
 def is_pickling() -> bool:
@@ -44,16 +52,18 @@ def is_pickling() -> bool:
 def pickle_of(value: Any, begin: Callable[[], _BufferCallback] = lambda: None) -> bytes:
     """Return a value's pickle, or raise `BadValue`. `begin` returns the `buffer_callback` of each attempt."""
     try:
-        if translation.to_client:
-            return _with_clients_paths(value, pickle.Pickler, copyreg.dispatch_table, begin())
-        return pickle.dumps(value, protocol=5, buffer_callback=begin())
+        if not translation.to_client:
+            data = pickle.dumps(value, protocol=5, buffer_callback=begin())
+            if _sentinels.get() is None or _OBJECT not in data:
+                return data
+        return _with_reducers(value, pickle.Pickler, copyreg.dispatch_table, begin())
     except MemoryError:
         raise
     except Exception:  # lambdas and local classes, each with its own kind of error
         import cloudpickle
 
     try:
-        return _with_clients_paths(value, cloudpickle.Pickler, cloudpickle.Pickler.dispatch_table, begin())
+        return _with_reducers(value, cloudpickle.Pickler, cloudpickle.Pickler.dispatch_table, begin())
     except Exception as error:
         from mapreduce.records.values.coroutines import refuse_held_coroutine
 
@@ -61,11 +71,13 @@ def pickle_of(value: Any, begin: Callable[[], _BufferCallback] = lambda: None) -
         raise BadValue(f"a {type(value).__qualname__} cannot be pickled: {error}") from None
 
 
-def _with_clients_paths(
+def _with_reducers(
     value: Any, kind: type[pickle.Pickler], reducers: Mapping[type, Any], on_buffer: _BufferCallback
 ) -> bytes:
     stream = io.BytesIO()
     pickler = kind.__new__(kind)
+    if (sentinels := _sentinels.get()) is not None:
+        reducers = {**reducers, object: sentinels}
     # `__init__` reads the table.
     pickler.dispatch_table = {**reducers, **dict.fromkeys(translation.to_client, _reduce_path)}
     kind.__init__(pickler, stream, protocol=5, buffer_callback=on_buffer)

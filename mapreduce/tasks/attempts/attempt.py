@@ -22,8 +22,10 @@ from mapreduce.errors import BadValue
 from mapreduce.fragments import Fragment
 from mapreduce.job import MAP_SIDE, Job, TotalOrder
 from mapreduce.packing.user_code.pickles import opened
+from mapreduce.packing.user_code.sentinels import sentinel_reduction
 from mapreduce.plan import task_name
 from mapreduce.records import compiled
+from mapreduce.records.readers.rows import Row
 from mapreduce.records.shuffle.combiner import Combined, OnePairEach
 from mapreduce.records.shuffle.heavy_keys import HeavyKeys
 from mapreduce.records.shuffle.map_output import EARLY_PAIRS, EncodedPairs, MapOutput
@@ -31,6 +33,7 @@ from mapreduce.records.shuffle.merging import fan_in_for, merge_runs
 from mapreduce.records.shuffle.partitioner import Splitter, split_by_borders, split_by_function, split_by_hash
 from mapreduce.records.shuffle.passing import PIECE_BYTES, LineLayout
 from mapreduce.records.values import class_lookup
+from mapreduce.records.values.csv_marks import marking
 from mapreduce.records.values.keeping import kept_lists, kept_pairs
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.pickled import pickling
@@ -108,7 +111,7 @@ class Attempt(AttemptDivision):
             BaseException: whatever user code raises; `position` then says where.
         """
         try:
-            with pickling(opened if self._step.pickles else None), context._at_end:
+            with self._pickling(), self._marking(), context._at_end:
                 return self._run(fragment)
         except FailedAtKey as failed:
             self._batch = None
@@ -118,6 +121,19 @@ class Attempt(AttemptDivision):
         except BadValue as error:
             failure = self._of_function(error) or error
         raise failure  # out here, so that it keeps its own cause and context
+
+    def _pickling(self) -> AbstractContextManager[None]:
+        step = self._planned_step
+        return pickling(opened if step.pickles else None, sentinel_reduction if step.exact_rows else None)
+
+    def _marking(self) -> AbstractContextManager[None]:
+        step = self._planned_step
+        is_written = self._setup.out_format is not None and (
+            step.map_only or isinstance(self._order, ReduceOrder)
+        )
+        return marking(
+            Row if step.exact_rows else None, in_copies=step.exact_rows == "out" and not is_written
+        )
 
     def _run(self, fragment: Fragment | None) -> TaskDone:
         self._enter_context()

@@ -15,11 +15,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, repeat, starmap
 from operator import length_hint
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.concurrency import dataset_stages
 from mapreduce.context import task as context
 from mapreduce.errors import BadKey, TooManyBadRecords
 from mapreduce.job import Job, Step, batch_kind, identity
@@ -112,6 +113,15 @@ class AttemptInput:
     def _shuffle_bytes(self) -> int:
         """The memory of which a shuffle's buffers take their shares."""
         return min(self._setup.memory_bytes, DEALING_BYTES) if self._deals_rows else self._setup.memory_bytes
+
+    @cached_property
+    def has_stored_rows(self) -> bool:
+        """Whether its CSV rows are not those of a reader, nor known to be such rows unchanged."""
+        from mapreduce.packing.specs.given_records import Records
+
+        step = self._planned_step
+        has_files = not step.after and not isinstance(step.reader, Records)
+        return not (has_files or any(stage.takes_csv_rows for stage in dataset_stages(step.mapper)))
 
     @property
     def left_out(self) -> list[str]:

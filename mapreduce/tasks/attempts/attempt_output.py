@@ -22,6 +22,7 @@ from mapreduce.records.outputs.part_writing import write_encoded, write_part
 from mapreduce.records.shuffle.passing import LineLayout
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.columns import short_repr
+from mapreduce.records.values.csv_marks import marked_class, marking
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.records.values.keys import Pair, are_normal_pairs, normal_key
 from mapreduce.records.values.memory_sizes import chunks
@@ -260,7 +261,7 @@ class AttemptOutput(AttemptInput):
         step = self._planned_step
         # A join of Python rows puts the very same cells into all matches of a row.
         shares_cells = step.operation is not None and not runs_on_arrow(self._job, step)
-        for chunk in chunks(pairs, SLICE_VALUES, kept_pairs if shares_cells else list):
+        for chunk in chunks(pairs, SLICE_VALUES, _copies_for_user if shares_cells else list):
             self._following = chunk, iter(chunk)
             self._rows_lent += len(chunk)
             yield self._for_user(self._following[1])
@@ -331,6 +332,11 @@ class AttemptOutput(AttemptInput):
         if (wide := wide_tasks(length * partitions, self._step.piece_width) // partitions) > 1:
             cuts = max(cuts, cuts_for_pieces(writer.block_offsets, length, wide), key=len)
         self._done.cuts = cuts
+
+
+def _copies_for_user(pairs: Iterable[Pair]) -> list[Pair]:
+    with marking(marked_class.get(), in_copies=True):
+        return kept_pairs(pairs)
 
 
 def check_pair(pair: Any, role: str = "mapper") -> None:

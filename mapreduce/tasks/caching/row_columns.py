@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from mapreduce.records.readers.rows import FirstArray, Row
+from mapreduce.records.readers.rows import FirstArray, LookedUpRow, Row
 from mapreduce.tasks.caching.notes import COLUMNS, TYPE, note, noted
 
 __all__ = ["Columns"]
@@ -21,7 +21,7 @@ MAX_NAME_CHARS = 100
 
 SHOWN_DIFFERENCES = 3
 
-_KEYED_AS: dict[type, type] = {Row: dict, FirstArray: list}
+_KEYED_AS: dict[type, type] = {Row: dict, LookedUpRow: dict, FirstArray: list}
 
 
 class Columns:

@@ -20,9 +20,10 @@ from enum import Enum
 from hashlib import blake2b
 from typing import Any
 
+from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
-from mapreduce.records.readers.rows import FirstArray, Row
+from mapreduce.records.readers.rows import FirstArray, LookedUpRow, Row
 
 __all__ = ["KEY_BYTES", "row_key"]
 
@@ -78,8 +79,13 @@ def _set(values: Collection[object], letter: str) -> str:
     return f"{letter}{len(values)}:{''.join(sorted(map(_text, values)))}"
 
 
+def _has_travelled() -> bool:
+    """Whether the CSV rows here come from an earlier step. Caches have those under the keys of dicts."""
+    return task._input is not None and bool(task._input.has_stored_rows)
+
+
 def _mapping(row: Mapping[object, object]) -> str:
-    letter = "d" if type(row) is dict else "r"  # a `Row` finds columns that a dict does not
+    letter = "d" if type(row) is not Row or _has_travelled() else "r"
     texts = [f"{letter}{len(row)}:"]
     for name, value in row.items():  # strings are written in place: a call costs as much as the writing
         if type(name) is not str:
@@ -103,6 +109,7 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
     FirstArray: lambda values: _sequence(values, "l"),  # a row's position is not part of its key
     dict: _mapping,
     Row: _mapping,
+    LookedUpRow: _mapping,
     set: lambda values: _set(values, "e"),
     frozenset: lambda values: _set(values, "z"),
 }

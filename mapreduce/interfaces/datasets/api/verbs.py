@@ -48,7 +48,9 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.job import Step, TotalOrder, identity
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.records.columns.plain_rows import Names, names_of
+from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.values.columns import short_repr
+from mapreduce.records.values.csv_marks import marking
 from mapreduce.system.plain_text import some_of
 
 if TYPE_CHECKING:
@@ -315,7 +317,9 @@ def limited(parent: Node, count: int) -> Node:
     def resolve(session: Session, _: Lease, pickled: bool) -> Node:
         padded = own(parent, "fold", tables.passed, label, tables.padded)
         padded.prefers_rows = True  # a filter may be slow, and one of tables cannot stop early
-        if not (rows := actions.take(session, padded, count or 1, pickled=pickled)):
+        with marking(CsvRow, in_copies=False):
+            rows = actions.take(session, padded, count or 1, pickled=pickled, feeds_job=True)
+        if not rows:
             return in_one_job  # tables without rows have columns too
         if not (type(rows[0]) is dict and of_tasks.PACKED in rows[0]):
             taken = own(items_node(rows[:count], None), "fold", without_path, label)

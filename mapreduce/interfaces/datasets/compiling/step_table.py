@@ -11,6 +11,7 @@ from itertools import count
 from typing import Any
 
 from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.compiling.exact_rows import with_exact_rows
 from mapreduce.interfaces.datasets.compiling.first_readers import first_reader
 from mapreduce.interfaces.datasets.compiling.flows import (
     Flow,
@@ -51,10 +52,11 @@ class StepTable:
         self._with_folders: dict[Read, set[Node]] = {}
         self._file_batches = FileBatches([])
 
-    def job(self, side_files: Mapping[str, str] | None = None) -> Job:
-        """Return the job of all steps so far, with the user's side files."""
+    def job(self, side_files: Mapping[str, str] | None = None, *, feeds_job: bool = False) -> Job:
+        """Return the job of all steps so far, with the user's side files. Another job may get its rows."""
         steps = with_whole_files({name: with_declarations(step) for name, step in self.steps.items()})
         steps = with_state_warnings(steps, self._of_earlier_jobs, is_divisible=self._is_divisible)
+        steps = with_exact_rows(steps, feeds_job)
         return Job(steps=steps, side_files={**(side_files or {}), **self._side_files})
 
     def _add(self, kind: str, flow: Flow, step: Step, form: Form, *does: str) -> Flow:

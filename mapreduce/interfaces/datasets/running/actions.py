@@ -200,7 +200,9 @@ def _frame_of_rows(records: Iterator[Any]) -> Any:
 
 
 @one_action()
-def take(session: Session, node: Node, count: int, *, pickled: bool = False) -> list[Any]:
+def take(
+    session: Session, node: Node, count: int, *, pickled: bool = False, feeds_job: bool = False
+) -> list[Any]:
     """See `Dataset.take`. Without a shuffle, each job reads twice as many splits as the one before it."""
     found: list[Any] = []
     if not count:
@@ -210,7 +212,7 @@ def take(session: Session, node: Node, count: int, *, pickled: bool = False) -> 
         return compiler.first_rows(flows[0], count - len(found))
 
     first = _first_node(node)
-    work = Groundwork(session, [node], pickled=pickled, stops_behind=first)
+    work = Groundwork(session, [node], pickled=pickled, feeds_job=feeds_job, stops_behind=first)
     with work, holding_none_warnings() as counts:
         window = Window(0, 1) if isinstance(first, Read) and not reads_stdin([first]) else None
         if window is not None and (cached_stages([node]) or _overlaps_on_files(node)):

@@ -80,7 +80,9 @@ def dealt(name: str, step: Step, shares: int, tasks: int | None, workers: int | 
     inputs = step.inputs
     # Where the number of tasks is known, each has a partition anyway.
     dealing = _ours("fold", partial(_packed_rows, shares, not tasks), "deal")
-    moving = Step(reducer=identity, partitioner=_partition_of, concurrency=workers)
+    moving = Step(
+        reducer=identity, partitioner=_partition_of, concurrency=workers, exact_rows=step.exact_rows
+    )
     rows = replace(
         moving,
         mapper=replace(chain, stages=(*before, dealing), gives="as is"),

@@ -74,6 +74,7 @@ def with_reassembly(
         needs=step.needs,
         backups=step.backups,
         pickles=step.pickles,
+        exact_rows=step.exact_rows,
         divisible=step.divisible,
         is_sliceable=True,
     )
