@@ -87,6 +87,12 @@ PyObject *core_kept(PyObject *Py_UNUSED(module), PyObject *args) {
 PyObject *core_kept_row(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
     if (!check_count(count, 3)) return NULL;
     PyObject *copy;
+    if (!PyDict_CheckExact(args[2]) && is_marked_row(args[2]) && !is_copied_row(args[2])) {
+        if ((copy = PyDict_Copy(args[2])) == NULL) return NULL; /* a plain dict */
+        Outcome outcome = copy_entries(copy, args[1], 0);
+        if (outcome != DONE) Py_CLEAR(copy);
+        return outcome == DECLINED ? call_pure(args, count) : copy;
+    }
     return copy_value(args[2], args[1], 0, &copy) == DECLINED ? call_pure(args, count) : copy;
 }
 
