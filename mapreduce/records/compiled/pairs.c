@@ -56,6 +56,7 @@ static Outcome check_never_changes(PyObject *value, PyObject *atoms) {
 
 static PyObject *shallow_copy(PyObject *container) {
     if (PyDict_CheckExact(container)) return PyDict_Copy(container);
+    if (PyDict_Check(container)) return PyObject_CallOneArg((PyObject *)Py_TYPE(container), container);
     if (PyList_CheckExact(container)) return PyList_GetSlice(container, 0, PY_SSIZE_T_MAX);
     PyObject *copy = PyTuple_New(PyTuple_GET_SIZE(container));
     for (Py_ssize_t i = 0; copy != NULL && i < PyTuple_GET_SIZE(copy); i++)
@@ -69,7 +70,7 @@ static Outcome copy_value(PyObject *value, PyObject *atoms, int depth, PyObject 
     Outcome outcome = check_never_changes(value, atoms);
     *copy = outcome == DONE ? Py_NewRef(value) : NULL;
     if (outcome != DECLINED) return outcome;
-    if (depth >= MAX_DEPTH || !(is_sequence(value) || PyDict_CheckExact(value))) return DECLINED;
+    if (depth >= MAX_DEPTH || !(is_sequence(value) || PyDict_CheckExact(value) || is_copied_row(value))) return DECLINED;
     if ((*copy = shallow_copy(value)) == NULL) return FAILED;
     outcome = is_sequence(value) ? copy_items(*copy, atoms, depth) : copy_entries(*copy, atoms, depth);
     if (outcome != DONE) Py_CLEAR(*copy);
@@ -86,6 +87,12 @@ PyObject *core_kept(PyObject *Py_UNUSED(module), PyObject *args) {
 PyObject *core_kept_row(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
     if (!check_count(count, 3)) return NULL;
     PyObject *copy;
+    if (!PyDict_CheckExact(args[2]) && is_marked_row(args[2]) && !is_copied_row(args[2])) {
+        if ((copy = PyDict_Copy(args[2])) == NULL) return NULL; /* a plain dict */
+        Outcome outcome = copy_entries(copy, args[1], 0);
+        if (outcome != DONE) Py_CLEAR(copy);
+        return outcome == DECLINED ? call_pure(args, count) : copy;
+    }
     return copy_value(args[2], args[1], 0, &copy) == DECLINED ? call_pure(args, count) : copy;
 }
 

@@ -15,11 +15,12 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from contextlib import suppress
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain, repeat, starmap
 from operator import length_hint
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.concurrency import dataset_stages
 from mapreduce.context import task as context
 from mapreduce.errors import BadKey, TooManyBadRecords
 from mapreduce.job import Job, Step, batch_kind, identity
@@ -60,6 +61,8 @@ BATCH_BYTES = 256 << 10
 # A batch mapper repays its overhead over more records.
 LARGE_BATCH_BYTES = 8 << 20
 PROGRESS_INTERVAL_S = 0.2
+# The user has asked for no shuffle around a waiting function, and its calls are slower than a disk.
+DEALING_BYTES = 64 << 20
 
 
 class AttemptInput:
@@ -82,6 +85,7 @@ class AttemptInput:
         layout = self._step.slices if isinstance(order, MapOrder) else None  # samples read whole splits
         self._slice = None if layout is None else layout.slices[order.task]
         self._is_joined = layout is not None and layout.is_joined
+        self._deals_rows: bool = getattr(self._step.partitioner, "deals_rows", False)
         self._setup = setup
         self._order = order
         self._tell = tell
@@ -105,6 +109,20 @@ class AttemptInput:
         self._setup_s = 0.0
         self._is_set_up = False
         self._failed_reads: list[Exception] = []
+
+    @property
+    def _shuffle_bytes(self) -> int:
+        """The memory of which a shuffle's buffers take their shares."""
+        return min(self._setup.memory_bytes, DEALING_BYTES) if self._deals_rows else self._setup.memory_bytes
+
+    @cached_property
+    def has_stored_rows(self) -> bool:
+        """Whether its CSV rows are not those of a reader, nor known to be such rows unchanged."""
+        from mapreduce.packing.specs.given_records import Records
+
+        step = self._planned_step
+        has_files = not step.after and not isinstance(step.reader, Records)
+        return not (has_files or any(stage.takes_csv_rows for stage in dataset_stages(step.mapper)))
 
     @property
     def left_out(self) -> list[str]:
@@ -181,7 +199,8 @@ class AttemptInput:
             return streams
         from mapreduce.tasks.attempts.slice_records import packed
 
-        return iter((packed(chain.from_iterable(streams), self._slice.split),))
+        gives = getattr(self._step.mapper, "gives", "")
+        return iter((packed(chain.from_iterable(streams), self._slice.split, gives),))
 
     def _mapped(self, split: Split) -> Iterator[Iterable[Pair]]:
         """Map the records of a split; gives one stream of all pairs, or one a batch of a batch mapper.
