@@ -101,6 +101,7 @@ class GrantedAttempt:
     left_s: float = 0.0
     fragment: Fragment | None = None
     offers_rest: bool = False
+    has_retried: bool = False
     ask_at: float = -inf
     first_row: int = 0
 

@@ -49,6 +49,7 @@ class Live(NamedTuple):
         why_unsaved: An attempt that would lose over a minute of work says why, and what helps.
         could_cache: One of its functions takes `cache=`, and none has it.
         warning: The user should hear this before the attempt ends.
+        has_retried: It has repeated a slow call where it was.
     """
 
     input: str = ""
@@ -69,6 +70,7 @@ class Live(NamedTuple):
     why_unsaved: str = ""
     could_cache: bool = False
     warning: str = ""
+    has_retried: bool = False
 
     def packed(self) -> bytes:
         """Return it as bytes, which peers pass on."""

@@ -109,6 +109,7 @@ class AttemptWatch:
             line=self._sampler.stacks.hottest_line(),
             could_cache=attempt.could_cache,
             warning=context._urgent_warning,
+            has_retried=context._caller is not None and context._caller.has_paused,
         )
         live = live._replace(extra_cores=max(1, attempt.cores, round(live.cpu_share)) - 1)
         self._unsaved.follow(live)

@@ -17,7 +17,6 @@ from typing import Any
 
 from mapreduce.packing.user_code import class_table
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
-from mapreduce.packing.user_code.sentinels import sentinel_reduction
 from mapreduce.records.values.class_lookup import find
 from mapreduce.tasks.division.tape_values import ExactPickler, limited_recursion
 
@@ -89,19 +88,14 @@ def _lacks_module(value: object) -> bool:
     return "<" in value.__qualname__ or value.__module__ in _script_names()
 
 
-class _ResultPickler(ExactPickler):
-    def reducer_override(self, value: Any) -> Any:
-        return sentinel_reduction(value) if type(value) is object else super().reducer_override(value)
-
-
-class _OrdinaryPickler(_ResultPickler):
+class _OrdinaryPickler(ExactPickler):
     def reducer_override(self, value: Any) -> Any:
         if _lacks_module(value):
             raise pickle.PicklingError
         return super().reducer_override(value)
 
 
-class _NamingPickler(_ResultPickler):
+class _NamingPickler(ExactPickler):
     """Its hook costs a call for every value."""
 
     def persistent_id(self, value: Any) -> str | None:

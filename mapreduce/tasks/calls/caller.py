@@ -109,8 +109,8 @@ class Caller:
         used_up: The running call's row has crashed or hung in all tries of this function, with this error.
         why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
         passed: If it is set, it counts the calls of a dataset's functions, by the id of their `Call`.
-        limits_each_call: A declared function has its own loop, so the time limit does not count for the whole
-        task.
+        limits_each_call: A declared function has its own loop, so the time limit is not for the whole task.
+        has_paused: It has repeated a call, however promptly.
     """
 
     def __init__(self, setup: CallSetup, attempt: CallingAttempt) -> None:
@@ -132,7 +132,7 @@ class Caller:
         self.why_repeats = ""
         self.passed: Counter[int] | None = None
         self.long_calls = 0
-        self.limits_each_call = False
+        self.limits_each_call = self.has_paused = False
         self.position = attempt.position
         self._attempt = attempt
         self._is_slow = self._is_waiting = False
@@ -404,6 +404,7 @@ class Caller:
             wait_s, self._wait_s = self._wait_s, None
         if wait_s is None:
             return
+        self.has_paused = True
         if self.run is not None:
             self.run.mark_rules()
         self.renew_limit(wait_s)

@@ -24,7 +24,7 @@ from __future__ import annotations
 import copyreg
 import sys
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
@@ -69,15 +69,17 @@ class _Layout(NamedTuple):
     slots: tuple[str, ...] = ()
     has_dict: bool = False
     is_unique: bool = False
+    is_array: bool = False
 
 
-class _Part(NamedTuple):
-    """`content` is a shallow copy or a pickle. `fields` has the slots' values, and then the `__dict__`."""
-
-    value: Any
-    layout: _Layout
-    content: Any
-    fields: list[Any]
+_USUAL: dict[type, _Layout] = {
+    dict: _Layout(dict),
+    Row: _Layout(dict),
+    list: _Layout(list),
+    tuple: _Layout(tuple),
+}
+# An object, its layout, a shallow copy or a pickle, and its *fields*: the slots' values, and then `__dict__`.
+_Part = tuple[Any, _Layout, Any, Sequence[Any]]
 
 
 class RowSnapshot:
@@ -85,13 +87,15 @@ class RowSnapshot:
 
     Attributes:
         is_complete: Each of its parts can be restored or copied.
+        has_unique_parts: A copy depends on when it is made.
     """
 
-    __slots__ = ("_parts", "is_complete", "row")
+    __slots__ = ("_parts", "has_unique_parts", "is_complete", "row")
 
     def __init__(self, row: Any) -> None:
         self.row = row
         self.is_complete = True
+        self.has_unique_parts = False
         self._parts: dict[int, _Part] = {}
         if type(row) not in SCALARS:
             self._note(row, 0)
@@ -105,11 +109,6 @@ class RowSnapshot:
     def has_changed(self) -> bool:
         """Whether the row holds something else by now."""
         return not all(map(_is_as_before, self._parts.values()))
-
-    @property
-    def has_unique_parts(self) -> bool:
-        """Whether a copy depends on when it is made."""
-        return any(part.layout.is_unique and (part.fields or part.content) for part in self._parts.values())
 
     def restore(self) -> bool:
         """Undo the row's changes in place, as far as possible. Return whether that was all of them."""
@@ -125,30 +124,47 @@ class RowSnapshot:
         return self._copy_of(self.row, {})
 
     def _note(self, value: Any, depth: int) -> None:
-        layout = _layout_of(type(value))
-        if layout is None or id(value) in self._parts:
+        """This runs for each part of each row, so the usual ones make few calls."""
+        kind = type(value)
+        if id(value) in self._parts or (kind is tuple and SCALARS.issuperset(map(type, value))):
             return
-        if depth > MAX_DEPTH or (layout.base is _array_type() and value.dtype.hasobject):
-            layout = layout._replace(base=None)
-        try:
-            part = self._parts[id(value)] = _Part(value, layout, *_contents(value, layout))
-        except (BadValue, MemoryError):
-            self.is_complete = False
-            return
-        inner = _inner(part)
+        if kind in _USUAL and depth <= MAX_DEPTH:
+            layout = _USUAL[kind]
+            content = layout.base(value)
+            self._parts[id(value)] = value, layout, content, ()
+            inner = content.values() if layout.base is dict else content
+        else:
+            inner = self._note_other(value, depth)
         if not SCALARS.issuperset(map(type, inner)):
             for one in inner:
                 if type(one) not in SCALARS:
                     self._note(one, depth + 1)
+
+    def _note_other(self, value: Any, depth: int) -> Any:
+        """Return the values that it holds."""
+        layout = _layout_of(type(value))
+        if layout is None:
+            return ()
+        if depth > MAX_DEPTH or (layout.is_array and value.dtype.hasobject):
+            layout = _Layout(None, is_unique=layout.is_unique)
+        try:
+            part = self._parts[id(value)] = value, layout, *_contents(value, layout)
+        except (BadValue, MemoryError):
+            self.is_complete = False
+            return ()
+        self.has_unique_parts |= layout.is_unique and bool(part[2] or part[3])
+        return _inner(part)
 
     def _copy_of(self, value: Any, copies: dict[int, Any]) -> Any:
         part = self._parts.get(id(value))
         if part is None or id(value) in copies:
             return copies.get(id(value), value)
         _, layout, content, fields = part
+        if layout is _USUAL[list] and SCALARS.issuperset(map(type, content)):
+            return copies.setdefault(id(value), content.copy())
         if layout.is_unique and not self._has_changed_within(part):
             return value
-        if layout.base is None or layout.base is _array_type():
+        if layout.base is None or layout.is_array:
             copies[id(value)] = opened(content) if layout.base is None else content.copy("K")
             return copies[id(value)]
         if layout.base is tuple:
@@ -170,7 +186,7 @@ class RowSnapshot:
         return [self._copy_of(value, copies) for value in values]
 
     def _has_changed_within(self, first: _Part) -> bool:
-        parts, seen = [first], {id(first.value)}
+        parts, seen = [first], {id(first[0])}
         for part in parts:
             if not _is_as_before(part):
                 return True
@@ -205,17 +221,13 @@ def released(results: Iterable[Any]) -> list[Any]:
     return [one.copy() if type(one) is RowSnapshot else one for one in results]
 
 
-def _array_type() -> Any:
-    return getattr(sys.modules.get("numpy"), "ndarray", _UNSET)
-
-
 def _new_layout(kind: Any) -> _Layout | None:
     """Return None for a class whose objects cannot change."""
     names = {f"{one.__module__}.{one.__name__}" for one in kind.__mro__}
     if kind is object or issubclass(kind, _UNCHANGING) or not names.isdisjoint(_UNCHANGING_BASES):
         return None
-    if kind is _array_type():
-        return _Layout(kind)
+    if kind is getattr(sys.modules.get("numpy"), "ndarray", None):
+        return _Layout(kind, is_array=True)
     options = getattr(kind, "__dataclass_params__", None)
     is_unique = kind.__eq__ is object.__eq__ or (options is not None and options.frozen)
     base = next(one for one in kind.__mro__ if one.__flags__ & _IMMUTABLE_TYPE)
@@ -256,7 +268,7 @@ def _contents(value: Any, layout: _Layout) -> tuple[Any, list[Any]]:
         return list(base.__iter__(value)), fields
     if base is object or base is SimpleNamespace:
         return None, fields
-    return base.copy(value, "K") if base is _array_type() else base.copy(value), fields
+    return base.copy(value, "K") if layout.is_array else base.copy(value), fields
 
 
 def _slot(value: object, name: str) -> object:
@@ -268,15 +280,15 @@ def _slot(value: object, name: str) -> object:
 
 def _inner(part: _Part) -> Any:
     """Return the values that a part held."""
-    base = part.layout.base
-    values = part.content.values() if base in _DICTS else part.content if base in _SEQUENCES else ()
-    return [*values, *part.fields] if part.fields else values
+    _, layout, content, fields = part
+    values = content.values() if layout.base in _DICTS else content if layout.base in _SEQUENCES else ()
+    return [*values, *fields] if fields else values
 
 
 def _is_as_before(part: _Part) -> bool:
     value, layout, content, fields = part
     base = layout.base
-    if base is _array_type():
+    if layout.is_array:
         is_alike = value.shape == content.shape and value.dtype == content.dtype
         return bool(is_alike and value.tobytes() == content.tobytes())
     try:
@@ -298,7 +310,7 @@ def _put_back(part: _Part) -> bool:
     value, layout, content, fields = part
     if layout.base is None:
         return False
-    if layout.base is _array_type():
+    if layout.is_array:
         if value.shape != content.shape or value.dtype != content.dtype or not value.flags.writeable:
             return False
         value[...] = content
@@ -320,8 +332,12 @@ def _empty_like(value: Any, base: Any) -> Any:
 def _fill(value: Any, base: Any, content: Any) -> None:
     """Give a container these contents, without a call of its subclass's methods."""
     if base in _DICTS:
-        if not _are_same(list(base.__iter__(value)), content):  # an earlier function may be looping over it
+        # An earlier function may be looping over it.
+        if base.__len__(value) and not _are_same(list(base.__iter__(value)), content):
             base.clear(value)
+        if base is not OrderedDict:
+            dict.update(value, content)
+            return
         for key, item in content.items():
             base.__setitem__(value, key, item)
     elif content is not None:
@@ -329,7 +345,7 @@ def _fill(value: Any, base: Any, content: Any) -> None:
         (base.update if base is set else base.extend)(value, content)
 
 
-def _set_fields(value: Any, layout: _Layout, fields: list[Any]) -> None:
+def _set_fields(value: Any, layout: _Layout, fields: Sequence[Any]) -> None:
     for name, field in zip(layout.slots, fields, strict=False):
         if field is not _UNSET:
             object.__setattr__(value, name, field)

@@ -169,6 +169,10 @@ class ExactPickler(pickle.Pickler):
     def reducer_override(self, value: Any) -> Any:
         if type(value) is Row:
             return NotImplemented
+        if type(value) is object:
+            from mapreduce.packing.user_code.sentinels import sentinel_reduction
+
+            return sentinel_reduction(value)
         base = _plain_base(type(value))
         if base is None:
             return self._reduce_other(value)

@@ -9,6 +9,9 @@ given to a second worker. The first attempt to finish wins. These are the backup
 *MapReduce*, 2004, section 3.6. A reduce task gets its backup earlier if it has run for the median, and its
 progress shows that it still needs that longer time (LATE; Zaharia et al., 2008).
 
+An attempt that has retried a call gets none while it advances: its pauses are not its machine's fault, and a
+backup would pay for its calls again.
+
 Tasks that read no record are no yardstick. While only such tasks have finished, an attempt is slow once it
 has not advanced for `JobsConfig.stall_s`.
 
@@ -55,6 +58,7 @@ def note_progress(attempt: GrantedAttempt, packed: bytes, now: float, *, is_redu
     live = unpack_live(packed) if packed else None
     if live is None:
         return
+    attempt.has_retried = live.has_retried
     if live.advances > attempt.advances:
         attempt.advances = live.advances
         attempt.advanced_at = now
@@ -143,7 +147,7 @@ class Stragglers:
             if now - attempt.begun_at > self._slow_s(attempt, now)
             and self._pool.states[attempt.task] is TaskState.GRANTED
             and len(self._pool.of_task(attempt.task)) == 1
-            and not self._is_divided(attempt, now)
+            and not self._needs_no_backup(attempt, now)
         ]
         for attempt in sorted(slow, key=lambda attempt: (attempt.begun_at, attempt.task)):
             task = attempt.task
@@ -161,10 +165,10 @@ class Stragglers:
             if able:
                 yield min(able, key=lambda one: one[0])[1], task
 
-    def _is_divided(self, attempt: GrantedAttempt, now: float) -> bool:
-        """Whether idle slots get its rest, which repeats nothing. A stalled attempt gives up nothing."""
+    def _needs_no_backup(self, attempt: GrantedAttempt, now: float) -> bool:
+        """Whether idle slots get its rest, or its service is what is slow. A stalled attempt needs one."""
         is_advancing = now - max(attempt.advanced_at, attempt.begun_at) <= self._config.stall_s
-        return attempt.fragment is not None or (attempt.offers_rest and is_advancing)
+        return attempt.fragment is not None or ((attempt.offers_rest or attempt.has_retried) and is_advancing)
 
     def _slow_s(self, attempt: GrantedAttempt, now: float, fetch_s: float = 0.0) -> float:
         """Return after how long an attempt deserves a backup on a worker that must fetch for so long."""

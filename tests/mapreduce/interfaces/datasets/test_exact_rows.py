@@ -176,6 +176,7 @@ def marked(number):
 
 SENTINELS = {
     "max_attempts": lambda rows: rows.map(marked, max_attempts=2),
+    "threads": lambda rows: rows.map(marked, threads=True),
     "rate": lambda rows: rows.map(marked, per_minute=1e9),
     "shuffle": lambda rows: rows.map(marked).map(lambda row: [row]).repartition(2).map(lambda held: held[0]),
     "keep": lambda rows: kept_before(rows.map(marked).keep()),

@@ -208,6 +208,20 @@ def test_beside_tasks_without_records_only_one_that_hangs_gets_a_backup(advances
     assert swarm.commit().totals.speculated == backups
 
 
+@pytest.mark.parametrize(("has_retried", "advances", "backups"), [(False, 1, 1), (True, 1, 0), (True, 0, 1)])
+def test_an_attempt_that_has_retried_a_call_gets_a_backup_only_if_it_hangs(
+    has_retried: bool, advances: int, backups: int
+) -> None:
+    swarm = FakeSwarm(3)
+    swarm.duration = lambda order, _: 15.0 if (order.setup.stage, order.task) == (0, 0) else 2.0
+    swarm.submit(plan(tasks=6))
+    for second in range(15):
+        swarm.run_for(1.0)
+        for name in swarm.peers:
+            report(swarm, name, Live(advances=second * advances, has_retried=has_retried))
+    assert swarm.commit().totals.speculated == backups
+
+
 @pytest.mark.parametrize(
     ("part_bytes", "needed_bytes"),
     [(None, 400 + 2 * 400), (0, 300), (500, 300 + 2 * 1_500)],
