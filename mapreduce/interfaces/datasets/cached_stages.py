@@ -19,6 +19,7 @@ from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.calls.fallbacks import Fallback
+from mapreduce.tasks.division.task_functions import Transform
 
 if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls
@@ -69,7 +70,7 @@ class CachedStage(Stage):
             call.method,
             call.place,
             call.function,
-            partial(replace(self, spans_files=False)._transform, is_cached=True),
+            self._transform,
             takes_csv_rows=self.takes_csv_rows,
             redo=self.redo,
             difference=self._difference if self.cached.settings else None,
@@ -84,3 +85,6 @@ class CachedStage(Stage):
         from mapreduce.engines.kept.versions.imported_objects import difference_from
 
         return difference_from(self.cached.settings)
+
+    def _transform(self) -> Transform:
+        return partial(replace(self, spans_files=False)._passed, *self._callable(is_cached=True))

@@ -130,18 +130,19 @@ class Stage:
 
     def applied(self, rows: Iterator[Any]) -> Iterator[Any]:
         """Return the stage's rows, given those before it."""
-        return self._transform()(as_csv_rows(rows) if self.takes_csv_rows else rows)
+        return self._passed(*self._callable(), as_csv_rows(rows) if self.takes_csv_rows else rows)
 
-    def _transform(self, *, is_cached: bool = False) -> Transform:
-        """Return what passes rows to the prepared function, and spaces and repeats its calls."""
+    def _callable(self, *, is_cached: bool = False) -> tuple[Call, Callable[[Any], Any], InnerCall | None]:
+        """Return the call, its prepared function, and what repeats that. `skip:N` asks for each row."""
         call, function = self.call, self.prepared()
-        may_repeat = self._may_repeat(function)
+        is_retried = task._caller is not None and (call.fallback or not task._caller.setup.is_lenient)
+        may_repeat = is_retried and self._may_repeat(function)
         if call.per_minute is not None and not call.overlap:
             from mapreduce.tasks.calls.rate_limits import spaced
 
             call, function = replace(call, arguments=1), spaced(call, function)
         inner = inner_call(self.call, function, is_cached=is_cached) if may_repeat else None
-        return partial(self._passed, call, function, inner)
+        return call, function, inner
 
     def fallen_back(self, fallback: Fallback, rows: list[Any], given_up: GivenUp) -> Iterator[Any]:
         """Return the stage's rows for those of one call, which has failed for good."""
@@ -312,7 +313,8 @@ class Chain:
             if stage.call.method == "map_batches" and stage is not self.stages[0]:
                 # A function may change a row and yield it again, while the batch still holds it.
                 rows = (type(row)(row) if type(row) in (dict, list, Row) else row for row in rows)
-            if self._holds_users_rows(stage):
+            holds_rows = stage.call.method == "map_batches" or type(stage.call.function) is Reducing
+            if holds_rows and self._follows_user(stage):
                 rows = as_given(iter(rows), stage.size)
             if stage.call.overlap:
                 from mapreduce.interfaces.datasets.overlapped_stages import overlapped_rows
@@ -324,10 +326,7 @@ class Chain:
                 rows = watch_of(stage.call.place, stage.expected_columns).passed(rows)
         return rows
 
-    def _holds_users_rows(self, stage: Stage) -> bool:
-        """Whether a stage holds several rows at once, which come from a function of the user's."""
-        if stage.call.method != "map_batches" and type(stage.call.function) is not Reducing:
-            return False
+    def _follows_user(self, stage: Stage) -> bool:
         return any(not one.call.is_ours for one in takewhile(lambda one: one is not stage, self.stages))
 
     def _users_span(self) -> slice:

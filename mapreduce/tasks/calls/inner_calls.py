@@ -39,7 +39,8 @@ if TYPE_CHECKING:
 
 __all__ = ["CallTimeout", "InnerCall", "inner_call", "job_call", "timed_results"]
 
-# Snapshots of its rows may cost a function this much, beyond `COST_SHARE` of its time.
+# Snapshots of its rows may cost a function this much, beyond `COST_SHARE` of its time. It gets less in
+# a process where it has proved quick before.
 ALLOWANCE_S = 0.02
 # No outage raises these at once.
 _MISTAKES = (ArithmeticError, AssertionError, AttributeError, LookupError, NameError, TypeError, ValueError)
@@ -48,10 +49,10 @@ _MISTAKES = (ArithmeticError, AssertionError, AttributeError, LookupError, NameE
 class _Pace:
     """The calls of one function that have returned in this process."""
 
-    __slots__ = ("calls", "long_calls", "took_s")
+    __slots__ = ("calls", "long_calls", "quick_tasks", "took_s")
 
     def __init__(self) -> None:
-        self.calls = self.long_calls = 0
+        self.calls = self.long_calls = self.quick_tasks = 0
         self.took_s = 0.0
 
     @property
@@ -86,11 +87,11 @@ class InnerCall:
         self._gives_many = call.method in ("flat_map", "map_batches", "map_tables")
         self._place = caller.place_of(call)
         self._calls = 0
-        self._allowance_s = ALLOWANCE_S
         if self._place not in _paces:
             _paces[self._place] = _Pace()
             step_end.callback(_paces.pop, self._place)
         self._pace = _paces[self._place]
+        self._allowance_s = ALLOWANCE_S / (1 + 3 * self._pace.quick_tasks)
         if self._is_declared:
             caller.limit_each_call()
 
@@ -184,6 +185,7 @@ class InnerCall:
             return
         self._allowance_s += COST_SHARE * took_s - VALUE_COST_S - copying_s
         self.is_followed = self._allowance_s >= 0
+        pace.quick_tasks += not self.is_followed
 
     def _count(self, retried: int) -> None:
         self._caller.tries.retried += retried

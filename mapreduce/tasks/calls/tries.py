@@ -16,6 +16,8 @@ from mapreduce.tasks.calls.statuses import Answer, Waits
 
 __all__ = ["Tried", "Tries", "UsedUp"]
 
+_NO_ANSWER = Answer()
+
 
 class UsedUp(InputError):
     """Stands for a row that has crashed or hung in all its tries, as a reader's error does for a bad line."""
@@ -35,7 +37,7 @@ class Tried:
     failures: int = 0
     ended: int = 0
     waits: Waits = field(default_factory=Waits)
-    answer: Answer = field(default_factory=Answer)
+    answer: Answer = _NO_ANSWER
 
 
 class Tries:
