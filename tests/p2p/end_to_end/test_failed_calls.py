@@ -53,3 +53,30 @@ def test_a_fatal_row_is_skipped_and_only_its_first_crash_repeats_calls(shared_ri
     most, *others = sorted(calls.values(), reverse=True)
     assert most <= 3  # it may have served as the witness too
     assert max(others) <= 2
+
+
+@pytest.mark.gate
+def test_a_row_that_crashes_goes_to_its_fallback(shared_ring):
+    def service(row):
+        time.sleep(0.02)
+        return os._exit(1) if row == FATAL_ROW else row
+
+    with rr.session(on=shared_ring):
+        rows = rr.items(range(ROWS)).map(service, fallback=lambda *_: None).collect()
+    assert rows == [None if row == FATAL_ROW else row for row in range(ROWS)]
+
+
+@pytest.mark.gate
+def test_a_fallback_for_all_rows_fails_the_job_and_leaves_the_last_output(shared_ring, tmp_path):
+    with rr.session(on=shared_ring):
+        rr.items([1]).write(tmp_path / "out")
+        rows = rr.items(range(ROWS)).map(lambda row: row / 0, fallback=lambda *_: None, max_attempts=1)
+        with pytest.raises(rr.TaskFailed, match="failed for all 30 rows"):
+            rows.write(tmp_path / "out", overwrite=True)
+        assert rr.read(tmp_path / "out").collect() == ["1"]
+
+
+def test_a_failed_job_names_its_lost_calls(shared_ring):
+    rows = rr.items(range(ROWS)).map(abs, threads=True).map(lambda row: 1 / row)
+    with rr.session(on=shared_ring), pytest.raises(rr.TaskFailed, match=r'30 finished calls.*cache="NAME"'):
+        rows.collect()
