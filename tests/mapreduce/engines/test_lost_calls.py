@@ -30,6 +30,13 @@ def test_it_counts_those_of_finished_tasks_and_earlier_steps(tmp_path, monkeypat
     )
 
 
+def test_a_row_counts_once_however_often_its_task_has_begun(tmp_path, monkeypatch):
+    monkeypatch.setattr(lost_calls, "LEAST_S", 0.0)
+    monkeypatch.setattr(lost_calls, "SLOW_ROW_S", 0.0)
+    rows = rr.items(range(40), per_task=40).map(picky, max_attempts=3)
+    assert "about 31 finished calls" in error_of(rows, tmp_path)
+
+
 def test_it_says_nothing_of_quick_or_cached_calls(tmp_path, monkeypatch):
     monkeypatch.setattr(lost_calls, "LEAST_S", 60.0)
     for options in ({}, {"threads": True, "cache": "c"}):

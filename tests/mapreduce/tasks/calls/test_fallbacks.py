@@ -11,6 +11,7 @@ from mapreduce.tasks import function_state
 from mapreduce.tasks.calls import retry_rule
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing
+from tests.mapreduce.tasks.calls.test_row_snapshots import Handle
 from tests.mapreduce.tasks.calls.test_statuses import error_with
 from tests.mapreduce.tasks.calls.test_whole_tasks import of_iterators, slow, yielding
 from tests.mapreduce.tasks.division.scenes import ROWS
@@ -171,6 +172,42 @@ def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
         rows.collect()
 
 
+def test_each_row_of_a_batch_counts(options):
+    rows = rr.items(range(11), per_task=11).map_batches(lambda _: 1 / 0, fallback=lambda *_: [], **options)
+    with pytest.raises(rr.TaskFailed, match="failed for all 11 rows"):
+        rows.collect()
+
+
+def test_equal_rows_of_a_cached_batch_do_not_share_its_result():
+    rows = rr.items([1, 1], per_task=2).map_batches(
+        lambda _: 1 / 0, size=2, cache="c", fallback=lambda some, _: [[] for _ in some]
+    )
+    assert rows.map(lambda row: row.append(0) or len(row), divisible=True).collect() == [1, 1]
+
+
+def test_it_may_yield_the_same_object_again(options):
+    def reusing(_row, _error):
+        row = {}
+        for row["number"] in range(2):
+            yield row
+
+    rows = rr.items([0]).flat_map(lambda n: 1 / n, fallback=reusing, **options)
+    assert rows.collect() == [{"number": 0}, {"number": 1}]
+
+
+def test_a_filter_passes_on_no_row_that_a_failed_call_has_changed(busy):
+    call = slow(busy, {50: 1})
+
+    def is_kept(handle):
+        number, handle.size = handle.size, None
+        handle.size = call(number)
+        return True
+
+    handles = rr.read(busy.gzipped()).map(lambda line: Handle(int(line)), divisible=True)
+    rows = handles.filter(is_kept, fallback=nothing).map(lambda handle: handle.size, divisible=True)
+    assert rows.collect() == without([])
+
+
 def test_a_generator_s_earlier_results_are_replaced(busy):
     function = yielding(slow(busy, {0: 1, 1: ALWAYS}))
     rows = rr.items(["0", "1", "2"], per_task=3).flat_map(function, fallback=lambda line, _: iter([line * 2]))
@@ -217,6 +254,17 @@ def text_of(_row, error):
 def test_a_row_that_crashes_where_others_work_goes_to_it(busy, chained):
     rows = chained(rr.read(busy.gzipped()), fatal(busy, [50, 51])).collect()
     assert [None if "MemoryError" in str(row) else row for row in rows] == without([50, 51])
+
+
+def test_a_crash_behind_a_flat_map_gives_it_no_other_row_of_the_record(busy):
+    parts = rr.items([range(start, start + 50) for start in range(0, ROWS, 50)]).flat_map(list)
+    assert parts.map(fatal(busy, [75]), fallback=nothing).collect() == without([75])
+
+
+def test_skip_takes_a_crash_of_another_function(busy):
+    rows = rr.read(busy.gzipped()).map(fatal(busy, [50]), divisible=True).map(int, fallback=nothing)
+    with rr.session(inline=True, on_bad_record="skip:1"):
+        assert rows.collect() == [*range(50), *range(51, ROWS)]
 
 
 def test_but_not_if_every_row_crashes_nor_if_another_function_does(busy):

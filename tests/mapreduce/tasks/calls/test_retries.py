@@ -1,6 +1,7 @@
 """A failed call repeats no other call, and a lost process about a minute (G23), on a fake clock."""
 
 import errno
+import gzip
 import json
 import threading
 from collections import Counter
@@ -67,6 +68,21 @@ def test_a_retry_stays_in_its_attempt_and_sees_its_number(busy, capsys):
     assert busy.result.report()["failed_attempts"] == 0
     [line] = (line for line in capsys.readouterr().err.splitlines() if "503" in line)
     assert "line 6" in line
+
+
+def test_a_retry_lacks_the_column_that_the_failed_call_has_added(busy):
+    call = failing({50: 1})
+
+    def marking(row):
+        busy.call(row["line"], 0.1)
+        row["marks"] = row.get("marks", 0) + 1
+        call(row["line"])
+        return row["marks"]
+
+    path = busy.path.with_suffix(".jsonl.gz")
+    path.write_bytes(gzip.compress("".join(f'{{"line": {number}}}\n' for number in range(ROWS)).encode()))
+    with rr.session(inline=True):
+        assert rr.read_json(path).map(marking, divisible=True).collect() == [1] * ROWS
 
 
 def test_the_first_retry_is_prompt_and_later_pauses_double_up_to_a_minute(either):
