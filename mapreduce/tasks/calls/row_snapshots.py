@@ -16,6 +16,9 @@ anything else, as an open file or a generator        never                 the p
 Restoring in place keeps what rows share. An object that compares by identity, such as a sentinel, is copied
 only if it has changed. Keys and the elements of sets are taken to stay as they are.
 
+An object that holds an open file counts as one, since pickling may read that: a streamed response would be
+empty afterwards, and a lazy image would be decoded.
+
 Shell: runs the pickling code of the user's objects, and opens its own pickles.
 """
 
@@ -28,6 +31,8 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
+from io import IOBase
+from mmap import mmap
 from operator import is_
 from types import BuiltinFunctionType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
@@ -246,6 +251,8 @@ def _size_of_fields(kind: type) -> int:
 def _contents(value: Any, layout: _Layout) -> tuple[Any, list[Any]]:
     base = layout.base
     if base is None:
+        if _holds_open_file(value):
+            raise BadValue("it holds an open file")
         return pickle_of_row(value), []
     fields = [_slot(value, name) for name in layout.slots]
     if layout.has_dict:
@@ -257,6 +264,17 @@ def _contents(value: Any, layout: _Layout) -> tuple[Any, list[Any]]:
     if base is object or base is SimpleNamespace:
         return None, fields
     return base.copy(value, "K") if base is _array_type() else base.copy(value), fields
+
+
+def _holds_open_file(value: object) -> bool:
+    attributes = _slot(value, "__dict__")
+    if type(attributes) is not dict:
+        return False
+    files = (one for one in list(attributes.values()) if issubclass(type(one), IOBase | mmap))
+    try:
+        return not all(file.closed for file in files)
+    except Exception:  # a wrapper may have lost its file
+        return True
 
 
 def _slot(value: object, name: str) -> object:

@@ -153,6 +153,27 @@ def test_a_row_with_what_cannot_be_pickled_is_never_restored(part):
     assert snapshot.copy()["part"] is part
 
 
+class Download:
+    """Like a streamed response, it reads its file when it is pickled."""
+
+    def __init__(self):
+        self.raw, self.content = io.BytesIO(b"body"), b""
+
+    def __getstate__(self):
+        self.content = self.content or self.raw.read()
+        return {"content": self.content}
+
+
+def test_an_object_that_holds_an_open_file_is_not_pickled():
+    download = Download()
+    assert not RowSnapshot([download]).is_complete
+    assert released([held(download)]) == [download]
+    download.content = download.raw.read()
+    assert download.content == b"body"
+    download.raw.close()
+    assert RowSnapshot([download]).is_complete
+
+
 def test_a_deep_row_is_copied_too():
     row = innermost = []
     for _ in range(3 * MAX_DEPTH):
