@@ -17,7 +17,8 @@ Restoring in place keeps what rows share. An object that compares by identity, s
 only if it has changed. Keys and the elements of sets are taken to stay as they are.
 
 An object that holds an open file counts as one, since pickling may read that: a streamed response would be
-empty afterwards, and a lazy image would be decoded.
+empty afterwards, and a lazy image would be decoded. A row that is a node of a large graph, like a tag that
+refers to its document, is never restored either. Each of its nodes would cost as much as the whole graph.
 
 Shell: runs the pickling code of the user's objects, and opens its own pickles.
 """
@@ -44,6 +45,7 @@ from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 __all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
 
 MAX_DEPTH = 50  # a part below it is pickled
+MAX_GRAPH_PARTS = 256  # of a row in which a part refers back to one that holds it
 
 _UNCHANGING = (*SCALARS, complex, range, frozenset, type, Enum, FunctionType, BuiltinFunctionType, ModuleType)
 # By name, so that none of these modules is imported.
@@ -60,6 +62,10 @@ _SEQUENCES = (list, tuple, deque)
 _IMMUTABLE_TYPE = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE: no class statement makes such a type
 _PICKLING = ("__reduce_ex__", "__reduce__", "__getstate__")
 _UNSET = object()
+
+
+class _LargeGraph(Exception):
+    """Ends the walk through a row; see `MAX_GRAPH_PARTS`."""
 
 
 class _Layout(NamedTuple):
@@ -92,14 +98,24 @@ class RowSnapshot:
         is_complete: Each of its parts can be restored or copied.
     """
 
-    __slots__ = ("_parts", "is_complete", "row")
+    __slots__ = ("_has_cycle", "_parts", "is_complete", "row")
 
     def __init__(self, row: Any) -> None:
         self.row = row
         self.is_complete = True
         self._parts: dict[int, _Part] = {}
-        if type(row) not in SCALARS:
-            self._note(row, 0)
+        self._has_cycle = False
+        if type(row) in SCALARS:
+            return
+        pickled: list[_Part] = []
+        try:
+            self._note(row, (), pickled)
+        except _LargeGraph:
+            self._parts.clear()
+            self.is_complete = False
+            return
+        for part in pickled:  # they cost most, so they come last
+            self._add(part.value, part.layout)
 
     @property
     def size(self) -> int:
@@ -129,22 +145,38 @@ class RowSnapshot:
         """Return the row as it was."""
         return self._copy_of(self.row, {})
 
-    def _note(self, value: Any, depth: int) -> None:
+    def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Part]) -> None:
+        """Note a value within the parts with these ids. One that needs a pickle is left to the caller."""
         layout = _layout_of(type(value))
-        if layout is None or id(value) in self._parts:
+        if layout is None:
             return
-        if depth > MAX_DEPTH or (layout.base is _array_type() and value.dtype.hasobject):
+        if id(value) in self._parts:
+            self._has_cycle = self._has_cycle or id(value) in above
+            return
+        if self._has_cycle and len(self._parts) > MAX_GRAPH_PARTS:
+            raise _LargeGraph
+        if len(above) > MAX_DEPTH or (layout.base is _array_type() and value.dtype.hasobject):
             layout = layout._replace(base=None)
+        if layout.base is None:
+            self._parts[id(value)] = _Part(value, layout, None, [])
+            pickled.append(self._parts[id(value)])
+            return
+        part = self._add(value, layout)
+        inner = () if part is None else _inner(part)
+        if not SCALARS.issuperset(map(type, inner)):
+            above = (*above, id(value))
+            for one in inner:
+                if type(one) not in SCALARS:
+                    self._note(one, above, pickled)
+
+    def _add(self, value: Any, layout: _Layout) -> _Part | None:
         try:
             part = self._parts[id(value)] = _Part(value, layout, *_contents(value, layout))
         except (BadValue, MemoryError):
+            self._parts.pop(id(value), None)
             self.is_complete = False
-            return
-        inner = _inner(part)
-        if not SCALARS.issuperset(map(type, inner)):
-            for one in inner:
-                if type(one) not in SCALARS:
-                    self._note(one, depth + 1)
+            return None
+        return part
 
     def _copy_of(self, value: Any, copies: dict[int, Any]) -> Any:
         part = self._parts.get(id(value))

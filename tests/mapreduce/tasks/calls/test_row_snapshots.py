@@ -6,6 +6,7 @@ import threading
 from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from dataclasses import dataclass, field
 from decimal import Decimal
+from itertools import pairwise
 from types import SimpleNamespace
 
 import numpy as np
@@ -172,6 +173,29 @@ def test_an_object_that_holds_an_open_file_is_not_pickled():
     assert download.content == b"body"
     download.raw.close()
     assert RowSnapshot([download]).is_complete
+
+
+def test_a_node_of_a_large_graph_is_neither_walked_nor_copied():
+    pickled = []
+
+    class Document(Handle):
+        def __reduce__(self):
+            pickled.append(self)
+            return super().__reduce__()
+
+    root = SimpleNamespace(document=Document())
+    root.children = [SimpleNamespace(parent=root, text=[]) for _ in range(1000)]
+    snapshot = RowSnapshot(node := root.children[0])
+    assert (snapshot.is_complete, snapshot.size, pickled) == (False, 0, [])
+    assert released([held(node)])[0] is node
+    assert RowSnapshot([Page() for _ in range(1000)]).is_complete
+
+
+def test_a_long_chain_of_parts_does_not_overflow_the_stack():
+    links = [[] for _ in range(5000)]
+    for link, following in pairwise(links):
+        link.append(following)
+    assert len(RowSnapshot(links).copy()) == len(links)
 
 
 def test_a_deep_row_is_copied_too():
