@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterator
 from itertools import chain
-from time import monotonic
+from time import monotonic, thread_time
 from typing import Any
 
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
@@ -21,8 +21,10 @@ from mapreduce.tasks.division.pace import COST_SHARE, VALUE_COST_S
 __all__ = ["as_given"]
 
 WAITING_ROWS = 8
-LEAST_ROWS = 64  # they are watched however busy the machine is
 ALLOWANCE_S = 0.002
+# The first rows have a larger allowance, which only large ones use up.
+LEAST_ROWS = 64
+FIRST_ALLOWANCE_S = 0.05
 
 
 def as_given(rows: Iterator[Any], size: int | None = None) -> Iterator[Any]:
@@ -42,13 +44,16 @@ def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
             is_reused = is_reused or snapshot.has_changed
             yield snapshot.copy() if is_reused else snapshot.row
 
-    for count, row in enumerate(rows):
-        copying_at = monotonic()
+    for count, row in enumerate(rows, 1):
+        copying_at = thread_time()  # it does not count a wait for a core
         waiting.append(RowSnapshot(row))
-        cost_s += VALUE_COST_S + 2 * (monotonic() - copying_at)  # comparing costs as much
+        cost_s += VALUE_COST_S + 2 * (thread_time() - copying_at)  # comparing costs as much
+        allowance_s = ALLOWANCE_S if count > LEAST_ROWS else FIRST_ALLOWANCE_S
+        is_costly = cost_s > allowance_s + COST_SHARE * (monotonic() - began_at)
+        if is_costly and count > 1 and not is_reused:
+            is_reused = any(snapshot.has_changed for snapshot in waiting)
+            if not is_reused:
+                break
         if size is None or len(waiting) == size:
             yield from passed_on(0 if size else WAITING_ROWS)
-            is_costly = cost_s > ALLOWANCE_S + COST_SHARE * (monotonic() - began_at)
-            if is_costly and count >= LEAST_ROWS and not is_reused:
-                break
     yield from passed_on(0)

@@ -9,6 +9,7 @@ import ringreduce as rr
 
 from mapreduce.interfaces.datasets import reused_rows
 from mapreduce.interfaces.datasets.reused_rows import LEAST_ROWS, as_given
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 
 SCORES = [3, 9, *range(8)] * 30
 
@@ -49,6 +50,7 @@ def test_each_row_is_as_it_was_given(kind):
 
 def test_rows_that_stay_as_they_are_pass_themselves_and_soon_unwatched(monkeypatch):
     monkeypatch.setattr(reused_rows, "monotonic", lambda: 0.0)
+    monkeypatch.setattr(reused_rows, "thread_time", lambda: 0.0)
     rows = [[number] for number in range(5000)]
     source = iter(rows)
     passed = as_given(source)
@@ -56,6 +58,24 @@ def test_rows_that_stay_as_they_are_pass_themselves_and_soon_unwatched(monkeypat
     assert source.__length_hint__() < len(rows) - LEAST_ROWS
     assert all(next(passed) is row for row in rows[LEAST_ROWS:4000])
     assert source.__length_hint__() == 1000
+
+
+@pytest.mark.parametrize("is_reused", [False, True])
+def test_costly_rows_are_watched_only_until_two_have_stayed_as_they_were(monkeypatch, is_reused):
+    copied = []
+    monkeypatch.setattr(reused_rows, "RowSnapshot", lambda row: copied.append(row) or RowSnapshot(row))
+    for clock in ("monotonic", "thread_time"):
+        monkeypatch.setattr(reused_rows, clock, lambda: float(len(copied)))
+
+    def rows():
+        row = []
+        for number in range(100):
+            row = row if is_reused else []
+            row[:] = [number]
+            yield row
+
+    assert list(as_given(rows(), 100)) == [[number] for number in range(100)]
+    assert len(copied) == (100 if is_reused else 2)
 
 
 def test_no_row_beyond_a_batch_is_read():
