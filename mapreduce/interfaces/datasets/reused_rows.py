@@ -34,15 +34,14 @@ def as_given(rows: Iterator[Any], size: int | None = None) -> Iterator[Any]:
 
 def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
     waiting: deque[RowSnapshot] = deque()
-    is_reused = False
+    changing: set[int] = set()  # the ids of the parts that have ever changed
     began_at, cost_s = monotonic(), 0.0
 
     def passed_on(keep: int) -> Iterator[Any]:
-        nonlocal is_reused
         while len(waiting) > keep:
             snapshot = waiting.popleft()
-            is_reused = is_reused or snapshot.has_changed
-            yield snapshot.copy() if is_reused else snapshot.row
+            changing.update(snapshot.changed_parts())
+            yield snapshot.copy(changing) if changing else snapshot.row
 
     for count, row in enumerate(rows, 1):
         copying_at = thread_time()  # it does not count a wait for a core
@@ -50,9 +49,9 @@ def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
         cost_s += VALUE_COST_S + 2 * (thread_time() - copying_at)  # comparing costs as much
         allowance_s = ALLOWANCE_S if count > LEAST_ROWS else FIRST_ALLOWANCE_S
         is_costly = cost_s > allowance_s + COST_SHARE * (monotonic() - began_at)
-        if is_costly and count > 1 and not is_reused:
-            is_reused = any(snapshot.has_changed for snapshot in waiting)
-            if not is_reused:
+        if is_costly and count > 1 and not changing:
+            changing.update(*(snapshot.changed_parts() for snapshot in waiting))
+            if not changing:
                 break
         if size is None or len(waiting) == size:
             yield from passed_on(0 if size else WAITING_ROWS)

@@ -28,7 +28,7 @@ from __future__ import annotations
 import copyreg
 import sys
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
@@ -98,7 +98,7 @@ class RowSnapshot:
         is_complete: Each of its parts can be restored or copied.
     """
 
-    __slots__ = ("_has_cycle", "_parts", "is_complete", "row")
+    __slots__ = ("_changing", "_has_cycle", "_parts", "is_complete", "row")
 
     def __init__(self, row: Any) -> None:
         self.row = row
@@ -123,14 +123,13 @@ class RowSnapshot:
         return len(self._parts)
 
     @property
-    def has_changed(self) -> bool:
-        """Whether the row holds something else by now."""
-        return not all(map(_is_as_before, self._parts.values()))
-
-    @property
     def has_unique_parts(self) -> bool:
         """Whether a copy depends on when it is made."""
         return any(part.layout.is_unique and (part.fields or part.content) for part in self._parts.values())
+
+    def changed_parts(self) -> list[int]:
+        """Return the ids of the parts that hold something else by now."""
+        return [key for key, part in self._parts.items() if not _is_as_before(part)]
 
     def restore(self) -> bool:
         """Undo the row's changes in place, as far as possible. Return whether that was all of them."""
@@ -141,8 +140,9 @@ class RowSnapshot:
         """Return the row as it was: the row itself, unless only a copy can be that."""
         return self.row if self.restore() or not self.is_complete else self.copy()
 
-    def copy(self) -> Any:
-        """Return the row as it was."""
+    def copy(self, changing: Container[int] = ()) -> Any:
+        """Return the row as it was. The parts with these ids count as changed, since they will be."""
+        self._changing = changing
         return self._copy_of(self.row, {})
 
     def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Part]) -> None:
@@ -209,7 +209,7 @@ class RowSnapshot:
     def _has_changed_within(self, first: _Part) -> bool:
         parts, seen = [first], {id(first.value)}
         for part in parts:
-            if not _is_as_before(part):
+            if id(part.value) in self._changing or not _is_as_before(part):
                 return True
             below = self._parts.keys() & map(id, _inner(part))
             parts += [self._parts[key] for key in below - seen]

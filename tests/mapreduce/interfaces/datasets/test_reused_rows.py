@@ -78,6 +78,17 @@ def test_costly_rows_are_watched_only_until_two_have_stayed_as_they_were(monkeyp
     assert len(copied) == (100 if is_reused else 2)
 
 
+def test_a_reused_object_is_copied_even_if_it_happens_to_be_as_it_was():
+    scores = [1, 2] + [0] * 30 + [2]
+
+    def reusing():
+        box = Box()
+        for box.score in scores:
+            yield box
+
+    assert [box.score for box in list(as_given(reusing()))] == scores
+
+
 def test_no_row_beyond_a_batch_is_read():
     source = iter(range(10))
     passed = as_given(source, 3)
