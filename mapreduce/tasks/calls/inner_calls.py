@@ -14,7 +14,7 @@ Shell: runs user code, and reads the clock.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sized
 from itertools import islice
 from math import inf
 from time import monotonic
@@ -150,12 +150,20 @@ class InnerCall:
             caller.tries.show(tried.failures)
 
     def _started(self, results: Any) -> Any:
-        if type(results) is list or not isinstance(results, Iterator):
+        if type(results) is list or not self._is_lazy(results):
             return results
         if self.fallback:
             return released([held(result) for result in results])
-        first = list(islice(results, 1))
-        return self._continued(first, results) if first else first
+        rest = iter(results)
+        first = list(islice(rest, 1))
+        return self._continued(first, rest) if first else first
+
+    def _is_lazy(self, results: object) -> bool:
+        """Whether iterating does the call's work, as with a generator or a paginator. A table is one result."""
+        if isinstance(results, Iterator):
+            return True
+        may_be_table = self._method == "map_tables" or hasattr(results, "columns")
+        return isinstance(results, Iterable) and not (isinstance(results, Sized) or may_be_table)
 
     def _continued(self, first: list[Any], rest: Iterator[Any]) -> Iterator[Any]:
         yield first.pop()

@@ -208,6 +208,22 @@ def test_a_filter_passes_on_no_row_that_a_failed_call_has_changed(busy):
     assert rows.collect() == without([])
 
 
+def test_it_gets_the_error_of_a_lazy_collection_such_as_a_paginator(options):
+    class Pages:
+        def __init__(self, number):
+            self.number = number
+
+        def __iter__(self):
+            yield self.number
+            yield 1 // self.number
+
+    def pages(number):
+        return Pages(number)
+
+    rows = rr.items([2, 0], per_task=2).flat_map(pages, fallback=lambda *_: ["none"], **options)
+    assert rows.collect() == [2, 0, "none"]
+
+
 def test_a_generator_s_earlier_results_are_replaced(busy):
     function = yielding(slow(busy, {0: 1, 1: ALWAYS}))
     rows = rr.items(["0", "1", "2"], per_task=3).flat_map(function, fallback=lambda line, _: iter([line * 2]))
