@@ -210,7 +210,10 @@ class CachedCalls:
                 f"{counted(len(given), 'result')}; with cache= it must give one for each row, in order"
             )
         fallen = dict(zip(rows, map(RowSnapshot, given), strict=True))  # equal rows must not share an object
-        self.count_reused(sum(key not in fallen for key in lookup.keys))
+        reused = sum(key not in fallen for key in lookup.keys)
+        _count(self._reused, reused)
+        if reused:  # but this call has failed, so a succession of failures goes on
+            self._fallback.has_result()
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
             if key in fallen:
                 yield fallen[key].copy()
@@ -232,7 +235,7 @@ class CachedCalls:
         """See `StoredResults`."""
         _count(self._reused, rows)
         if rows and self._fallback is not None:
-            self._fallback.has_result()
+            self._fallback.succeeded()  # or the few rows that a rerun tries would all be in succession
 
     def _rows_of(self, row: Any, result: Any) -> Sequence[Any]:
         if self._method in ("map", "map_batches"):

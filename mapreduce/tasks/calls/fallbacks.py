@@ -55,7 +55,7 @@ class Fallback:
             step_end.callback(_unauthorized.pop, self._fallen)
 
     def succeeded(self) -> None:
-        """A call has returned."""
+        """A call has returned, or its rows have needed none."""
         _unauthorized[self._fallen] = 0
         self.has_result()
 

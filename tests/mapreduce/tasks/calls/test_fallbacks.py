@@ -144,6 +144,23 @@ def test_a_stored_result_shows_that_it_works_and_only_the_other_rows_are_tried_a
     assert run(nothing) == (without([]), 20)
 
 
+def test_a_stored_result_ends_a_succession_of_401(busy, options):
+    statuses = dict.fromkeys(range(5, ROWS, 10), 401)
+    service = answering(busy, statuses)
+    rows = rr.read(busy.gzipped()).map(service, cache="c", ignore_edits=True, fallback=nothing, **options)
+    assert rows.collect() == rows.collect() == without(statuses)
+
+
+def test_an_old_result_that_wins_under_redo_hides_no_expired_key(busy, options):
+    def run(statuses, **more):
+        more |= {"cache": "c", "ignore_edits": True, "fallback": nothing, **options}
+        return rr.read(busy.gzipped()).map(answering(busy, statuses), **more).collect()
+
+    run({})
+    with pytest.raises(rr.TaskFailed, match="11 rows in succession"):
+        run(dict.fromkeys(range(ROWS), 401), redo=lambda _: True)
+
+
 def test_it_is_no_part_of_a_cache_s_version(capsys):
     for fallback in (None, nothing, lambda row, _: row):
         rr.items(["1"]).map(int, cache="c", fallback=fallback).collect()
