@@ -106,7 +106,7 @@ class Caller:
         witnesses: They are None unless a row that crashes or hangs may be given up.
         trial: The attempt passes no row of its own, but seeks a witness for its first one.
         windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.
-        used_up: The running call's row has crashed or hung in all tries of this function, with this error.
+        used_up: The row with this number has crashed or hung in all tries of this function, with this error.
         why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
         passed: If it is set, it counts the calls of a dataset's functions, by the id of their `Call`.
         limits_each_call: A declared function has its own loop, so the time limit does not count for the whole
@@ -128,7 +128,7 @@ class Caller:
         self.trial: RowTrial | None = None
         self.windows: dict[int, Window] = {}
         self.inner_calls: dict[int, InnerCall] = {}
-        self.used_up: tuple[object, TaskFailed] | None = None
+        self.used_up: tuple[int, object, TaskFailed] | None = None
         self.why_repeats = ""
         self.passed: Counter[int] | None = None
         self.long_calls = 0
@@ -165,7 +165,7 @@ class Caller:
         assert self.witnesses is not None or self.setup.is_lenient
         function = self.witnesses and self.witnesses.users[self.tries.told.function]
         if any(call.function is function and call.fallback for call in self.setup.calls):
-            self.used_up = function, TaskFailed(str(used_up))
+            self.used_up = number, function, TaskFailed(str(used_up))
             return row
         if self.setup.is_lenient:
             return used_up

@@ -65,11 +65,15 @@ class Fallback:
 
     def take_used_up(self) -> TaskFailed | None:
         """Return the error of the running call's row, if it has crashed or hung in all its tries here."""
-        used_up = self._caller.used_up
-        if used_up is None or used_up[0] is not self._call.function:
+        caller = self._caller
+        if caller.used_up is None:
             return None
-        self._caller.used_up = None
-        return used_up[1]
+        row, function, error = caller.used_up
+        # That row may never have come here: a filter may have dropped it, or a cache got its result meanwhile.
+        if row != caller.row or function is not self._call.function:
+            return None
+        caller.used_up = None
+        return error
 
     def result(self, argument: Any, given_up: GivenUp) -> Any:
         """Return what the fallback makes of a row or a batch.

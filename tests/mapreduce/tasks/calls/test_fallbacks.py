@@ -294,6 +294,14 @@ def test_a_crash_behind_a_flat_map_gives_it_no_other_row_of_the_record(busy):
     assert parts.map(fatal(busy, [75]), fallback=nothing).collect() == without([75])
 
 
+def test_the_next_row_is_not_given_up_for_a_crashed_one_that_never_comes(busy):
+    def is_due(line):
+        return line != "50" or [called for called, _ in busy.calls].count("50") < 3
+
+    rows = rr.read(busy.gzipped()).filter(is_due, divisible=True).map(fatal(busy, [50]), fallback=nothing)
+    assert rows.collect() == [*range(50), *range(51, ROWS)]
+
+
 def test_skip_takes_a_crash_of_another_function(busy):
     rows = rr.read(busy.gzipped()).map(fatal(busy, [50]), divisible=True).map(int, fallback=nothing)
     with rr.session(inline=True, on_bad_record="skip:1"):
