@@ -69,6 +69,8 @@ def hinders_fallback(stages: tuple[Stage, ...], added: Stage) -> bool:
     joined = (*stages, added)
     multiple = Chain(joined).row_function.multiple
     for at, stage in enumerate(joined):
+        if stage.call.fallback and sum(one.call.function is stage.call.function for one in joined) > 1:
+            return True  # a crash names only the function, and not its place
         if stage.call.fallback and (stage.size or stage.call.method != "map_batches"):
             follows_many = any(one.call.method in ("flat_map", "map_batches") for one in joined[:at])
             if follows_many or multiple != (stage.size or 1):

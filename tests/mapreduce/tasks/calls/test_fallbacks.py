@@ -302,6 +302,16 @@ def test_the_next_row_is_not_given_up_for_a_crashed_one_that_never_comes(busy):
     assert rows.collect() == [*range(50), *range(51, ROWS)]
 
 
+def test_a_function_that_is_used_twice_falls_back_where_it_has_crashed(busy):
+    call = fatal(busy, [ROWS + 50])
+
+    def shifted(line):
+        return call(line) + ROWS
+
+    first = rr.read(busy.gzipped()).map(shifted, fallback=lambda *_: 0)
+    assert first.map(shifted, fallback=nothing).collect()[49:52] == [2 * ROWS + 49, None, 2 * ROWS + 51]
+
+
 def test_skip_takes_a_crash_of_another_function(busy):
     rows = rr.read(busy.gzipped()).map(fatal(busy, [50]), divisible=True).map(int, fallback=nothing)
     with rr.session(inline=True, on_bad_record="skip:1"):
