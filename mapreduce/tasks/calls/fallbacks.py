@@ -69,7 +69,7 @@ class Fallback:
         if caller.used_up is None:
             return None
         row, function, error = caller.used_up
-        # That row may never have come here: a filter may have dropped it, or a cache got its result meanwhile.
+        # That row may not have come here: a filter may have dropped it, or a cache has its result by now.
         if row != caller.row or function is not self._call.function:
             return None
         caller.used_up = None

@@ -159,7 +159,7 @@ class InnerCall:
         return self._continued(first, rest) if first else first
 
     def _is_lazy(self, results: object) -> bool:
-        """Whether iterating does the call's work, as with a generator or a paginator. A table is one result."""
+        """Whether iterating does the work, as with a generator or a paginator. A table is one result."""
         if isinstance(results, Iterator):
             return True
         may_be_table = self._method == "map_tables" or hasattr(results, "columns")
