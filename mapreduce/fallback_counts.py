@@ -6,7 +6,7 @@ opening the job. It judges them at the end of a stage, before the job can replac
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 
 __all__ = ["MOST_ROWS", "counter_names", "fallback_warnings", "why_nothing_works"]
 
@@ -16,16 +16,25 @@ _FALLEN = "ringreduce: fell back\t"
 _RESULTS = "ringreduce: has results\t"
 
 
-def counter_names(step: str, number: int, place: str) -> tuple[str, str]:
-    """Return the counters of a step's function: of the rows that fell back, and of signs that others work."""
-    function = f"{step:.70}\t{number}\t{place.encode(errors='replace').decode():.150}"
-    return _FALLEN + function, _RESULTS + function
+def counter_names(step: str, mapper: int, number: int, place: str) -> tuple[str, str]:
+    """Return the counters of a function: of the rows that fell back, and of signs that others work.
+
+    It has this number in one of a step's mappers. The second name lacks its place in the script, which may
+    have changed since a kept task has run.
+    """
+    function = f"{step:.70}\t{mapper}.{number}"
+    return f"{_FALLEN}{function}\t{place.encode(errors='replace').decode():.150}", _RESULTS + function
 
 
-def why_nothing_works(counters: Mapping[str, int]) -> str:
-    """Return why a job fails whose stage has ended with these counters; "" if it goes on."""
+def why_nothing_works(counters: Mapping[str, int], reused: Container[str] = ()) -> str:
+    """Return why a job fails whose stage has ended with these counters; "" if it goes on.
+
+    Args:
+        reused: These are the counters of its kept tasks, which have not run again.
+    """
     for function, rows in _fallen(counters):
-        if rows > MOST_ROWS and not counters.get(_RESULTS + function):
+        results = _RESULTS + "\t".join(function.split("\t")[:2])
+        if rows > MOST_ROWS and not counters.get(results) and results not in reused:
             return (
                 f"{_place(function)} has failed for all {rows:,} rows, so fallback= would hide that nothing "
                 "works; its warning names the first error"

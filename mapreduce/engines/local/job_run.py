@@ -411,7 +411,7 @@ class JobRun:
             self._totals.spilled_bytes += done.spilled_bytes
             self._totals.bad_records += done.bad_records
             self._totals.retried_calls += done.retried_calls
-        if problem := why_nothing_works(self._totals.counters):
+        if problem := why_nothing_works(self._totals.counters, self.reused_counters()):
             raise TaskFailed(problem)
         limit = self._job.steps[setup.step].skip_limit
         if stage.kind == "map" and sum(done.bad_records for done in reports) > limit > 0:
@@ -490,6 +490,10 @@ class JobRun:
         """Return a stage whose tasks have not begun."""
         step = self._job.steps[setup.step]
         return LocalStage(setup, orders, limit, step.skip_limit, has_fallback=step.has_fallback)
+
+    def reused_counters(self) -> Mapping[str, int]:
+        """Return what the tasks have counted that do not run, since their results are kept."""
+        return {}
 
     def task_committed(self, stage: LocalStage, done: TaskDone) -> None:  # noqa: ARG002  # for subclasses
         """Take note of a task's winning attempt."""

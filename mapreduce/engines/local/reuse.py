@@ -220,6 +220,10 @@ class ReusingJobRun(JobRun):
             bad_records=part.tally.get(BAD_RECORDS, 0),
         )
 
+    def reused_counters(self) -> Tally:
+        """See `JobRun.reused_counters`."""
+        return summed(self._plan.reused.values())
+
     def task_committed(self, stage: LocalStage, done: TaskDone) -> None:
         """See `JobRun.task_committed`."""
         super().task_committed(stage, done)

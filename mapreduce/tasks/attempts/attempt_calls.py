@@ -62,6 +62,7 @@ class AttemptCalls(AttemptSample, ABC):
         order, setup = self._order, self._setup
         step, whole = self._calling_step()
         calls = (stage.call for stage in dataset_stages(step.mapper))
+        mapping = (self._planned_step, self._planned_step.then, *(self._planned_step.sides or {}).values())
         call_setup = CallSetup(
             mark=self.link.mark,
             stage_path=f"{setup.work_dir}/{setup.step}.{task_kind(order)}",
@@ -70,6 +71,7 @@ class AttemptCalls(AttemptSample, ABC):
             failed_calls=() if isinstance(order, SampleOrder) else order.failed_calls,
             limit_s=setup.task_timeout_s or 0.0,
             calls=tuple(call for call in calls if not call.is_ours and call.method != "fold"),
+            mapper=next((number for number, one in enumerate(mapping) if one is step), 0),
             declaration=None if step.is_declared_by_run and whole in OF_STATE else step.divisible,
             is_lenient=isinstance(order, MapOrder | SampleOrder) and self._skips_errors,
             is_forced=forcing(order.task, 0) is not None,

@@ -62,6 +62,7 @@ class CallSetup(NamedTuple):
         max_attempts, failed_calls: See `StepSetup` and `MapOrder`.
         limit_s: It is the time limit, or 0.
         calls: They are the user's functions of rows, if the mapper is a dataset's.
+        mapper: A step may have several, on the sides of a join and behind its reducer. This is its number.
         declaration: It is True if all functions are declared divisible, and False if none counts as such.
         is_lenient: The step skips a record for which a function raises an error.
         is_forced: See `mapreduce.tasks.division.forcing`.
@@ -74,6 +75,7 @@ class CallSetup(NamedTuple):
     failed_calls: tuple[FailedCall, ...] = ()
     limit_s: float = 0.0
     calls: tuple[Call, ...] = ()
+    mapper: int = 0
     declaration: bool | None = None
     is_lenient: bool = False
     is_forced: bool = False

@@ -49,7 +49,9 @@ class Fallback:
     def __init__(self, call: Call, caller: Caller) -> None:
         self._call = call
         self._caller = caller
-        self._fallen, self._results = counter_names(task.step, caller.place_of(call), call.place)
+        self._fallen, self._results = counter_names(
+            task.step, caller.setup.mapper, caller.place_of(call), call.place
+        )
         if self._fallen not in _unauthorized:
             _unauthorized[self._fallen] = 0
             step_end.callback(_unauthorized.pop, self._fallen)

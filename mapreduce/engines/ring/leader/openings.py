@@ -161,7 +161,8 @@ def _exceeded_limit(graph: StageGraph, record: JobRecord) -> Failure | None:
         return None
     stage = graph[record.stage]
     opened = record.stages[record.stage]
-    if opened.is_complete and (problem := why_nothing_works(record.counters)):
+    reused = {} if graph.plan.reuse is None else graph.plan.reuse.tally
+    if opened.is_complete and (problem := why_nothing_works(record.counters, reused)):
         return Failure(kind="TaskFailed", message=problem)
     limit = graph.plan.steps[stage.step].skip_limit
     if stage.kind is not StageKind.MAP or not limit or not opened.is_complete:

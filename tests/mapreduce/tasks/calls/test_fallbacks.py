@@ -189,6 +189,13 @@ def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
         rows.collect()
 
 
+def test_one_side_of_a_join_does_not_show_that_the_other_works(busy):
+    left = rr.read(busy.path).map(lambda line: {"n": line}, fallback=lambda line, _: {"n": line})
+    right = rr.read(busy.gzipped()).map(lambda line: {"n": line / 0}, fallback=lambda line, _: {"n": line})
+    with pytest.raises(rr.TaskFailed, match=f"failed for all {ROWS} rows"):
+        left.join(right, on="n").collect()
+
+
 def test_each_row_of_a_batch_counts(options):
     rows = rr.items(range(11), per_task=11).map_batches(lambda _: 1 / 0, fallback=lambda *_: [], **options)
     with pytest.raises(rr.TaskFailed, match="failed for all 11 rows"):
