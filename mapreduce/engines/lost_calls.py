@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from mapreduce.concurrency import dataset_stages
 from mapreduce.errors import JobError, RingreduceError
+from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.tasks.division.task_functions import could_cache
 
 if TYPE_CHECKING:
@@ -33,6 +34,8 @@ def name_lost_calls(error: JobError, job: Job, find_trace: Callable[[], JobTrace
     try:
         trace = find_trace()
     except RingreduceError:  # it must not hide the job's own error
+        return
+    if why_nothing_works(trace.counters):  # those calls have no results
         return
     lost = []
     for name, step in job.steps.items():
