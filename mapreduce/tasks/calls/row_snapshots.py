@@ -302,6 +302,8 @@ def _holds_open_file(value: object) -> bool:
     attributes = _slot(value, "__dict__")
     if type(attributes) is not dict:
         return False
+    if attributes.get("is_closed") is False:  # the stream of httpx is no file, and its pickle leaves it out
+        return True
     files = (one for one in list(attributes.values()) if issubclass(type(one), IOBase | mmap))
     try:
         return not all(file.closed for file in files)

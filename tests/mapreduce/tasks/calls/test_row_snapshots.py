@@ -175,6 +175,13 @@ def test_an_object_that_holds_an_open_file_is_not_pickled():
     assert RowSnapshot([download]).is_complete
 
 
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_nor_is_a_response_that_is_not_closed_since_its_copy_would_have_no_stream(is_closed):
+    response = Handle()
+    response.is_closed = is_closed
+    assert RowSnapshot(response).is_complete == is_closed
+
+
 def test_a_node_of_a_large_graph_is_neither_walked_nor_copied():
     pickled = []
 
