@@ -62,6 +62,7 @@ class CallSetup(NamedTuple):
         max_attempts, failed_calls: See `StepSetup` and `MapOrder`.
         limit_s: It is the time limit, or 0.
         calls: They are the user's functions of rows, if the mapper is a dataset's.
+        mapper: A step may have several, on the sides of a join and behind its reducer. This is its number.
         declaration: It is True if all functions are declared divisible, and False if none counts as such.
         is_lenient: The step skips a record for which a function raises an error.
         is_forced: See `mapreduce.tasks.division.forcing`.
@@ -74,6 +75,7 @@ class CallSetup(NamedTuple):
     failed_calls: tuple[FailedCall, ...] = ()
     limit_s: float = 0.0
     calls: tuple[Call, ...] = ()
+    mapper: int = 0
     declaration: bool | None = None
     is_lenient: bool = False
     is_forced: bool = False
@@ -106,7 +108,7 @@ class Caller:
         witnesses: They are None unless a row that crashes or hangs may be given up.
         trial: The attempt passes no row of its own, but seeks a witness for its first one.
         windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.
-        used_up: The running call's row has crashed or hung in all tries of this function, with this error.
+        used_up: The row with this number has crashed or hung in all tries of this function, with this error.
         why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
         passed: If it is set, it counts the calls of a dataset's functions, by the id of their `Call`.
         limits_each_call: A declared function has its own loop, so the time limit is not for the whole task.
@@ -128,7 +130,7 @@ class Caller:
         self.trial: RowTrial | None = None
         self.windows: dict[int, Window] = {}
         self.inner_calls: dict[int, InnerCall] = {}
-        self.used_up: tuple[object, TaskFailed] | None = None
+        self.used_up: tuple[int, object, TaskFailed] | None = None
         self.why_repeats = ""
         self.passed: Counter[int] | None = None
         self.long_calls = 0
@@ -165,7 +167,7 @@ class Caller:
         assert self.witnesses is not None or self.setup.is_lenient
         function = self.witnesses and self.witnesses.users[self.tries.told.function]
         if any(call.function is function and call.fallback for call in self.setup.calls):
-            self.used_up = function, TaskFailed(str(used_up))
+            self.used_up = number, function, TaskFailed(str(used_up))
             return row
         if self.setup.is_lenient:
             return used_up

@@ -49,13 +49,15 @@ class Fallback:
     def __init__(self, call: Call, caller: Caller) -> None:
         self._call = call
         self._caller = caller
-        self._fallen, self._results = counter_names(task.step, caller.place_of(call), call.place)
+        self._fallen, self._results = counter_names(
+            task.step, caller.setup.mapper, caller.place_of(call), call.place
+        )
         if self._fallen not in _unauthorized:
             _unauthorized[self._fallen] = 0
             step_end.callback(_unauthorized.pop, self._fallen)
 
     def succeeded(self) -> None:
-        """A call has returned."""
+        """A call has returned, or its rows have needed none."""
         _unauthorized[self._fallen] = 0
         self.has_result()
 
@@ -65,11 +67,15 @@ class Fallback:
 
     def take_used_up(self) -> TaskFailed | None:
         """Return the error of the running call's row, if it has crashed or hung in all its tries here."""
-        used_up = self._caller.used_up
-        if used_up is None or used_up[0] is not self._call.function:
+        caller = self._caller
+        if caller.used_up is None:
             return None
-        self._caller.used_up = None
-        return used_up[1]
+        row, function, error = caller.used_up
+        # That row may not have come here: a filter may have dropped it, or a cache has its result by now.
+        if row != caller.row or function is not self._call.function:
+            return None
+        caller.used_up = None
+        return error
 
     def result(self, argument: Any, given_up: GivenUp) -> Any:
         """Return what the fallback makes of a row or a batch.

@@ -16,6 +16,10 @@ anything else, as an open file or a generator        never                 the p
 Restoring in place keeps what rows share. An object that compares by identity, such as a sentinel, is copied
 only if it has changed. Keys and the elements of sets are taken to stay as they are.
 
+An object that holds an open file counts as one, since pickling may read that: a streamed response would be
+empty afterwards, and a lazy image would be decoded. A row that is a node of a large graph, like a tag that
+refers to its document, is never restored either. Each of its nodes would cost as much as the whole graph.
+
 Shell: runs the pickling code of the user's objects, and opens its own pickles.
 """
 
@@ -24,10 +28,12 @@ from __future__ import annotations
 import copyreg
 import sys
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
+from io import IOBase
+from mmap import mmap
 from operator import is_
 from types import BuiltinFunctionType, FunctionType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
@@ -39,6 +45,7 @@ from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 __all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
 
 MAX_DEPTH = 50  # a part below it is pickled
+MAX_GRAPH_PARTS = 256  # of a row in which a part refers back to one that holds it
 
 _UNCHANGING = (*SCALARS, complex, range, frozenset, type, Enum, FunctionType, BuiltinFunctionType, ModuleType)
 # By name, so that none of these modules is imported.
@@ -55,6 +62,10 @@ _SEQUENCES = (list, tuple, deque)
 _IMMUTABLE_TYPE = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE: no class statement makes such a type
 _PICKLING = ("__reduce_ex__", "__reduce__", "__getstate__")
 _UNSET = object()
+
+
+class _LargeGraph(Exception):
+    """Ends the walk through a row; see `MAX_GRAPH_PARTS`."""
 
 
 class _Layout(NamedTuple):
@@ -90,25 +101,34 @@ class RowSnapshot:
         has_unique_parts: A copy depends on when it is made.
     """
 
-    __slots__ = ("_parts", "has_unique_parts", "is_complete", "row")
+    __slots__ = ("_changing", "_has_cycle", "_parts", "has_unique_parts", "is_complete", "row")
 
     def __init__(self, row: Any) -> None:
         self.row = row
         self.is_complete = True
         self.has_unique_parts = False
         self._parts: dict[int, _Part] = {}
-        if type(row) not in SCALARS:
-            self._note(row, 0)
+        self._has_cycle = False
+        if type(row) in SCALARS:
+            return
+        pickled: list[_Part] = []
+        try:
+            self._note(row, (), pickled)
+        except _LargeGraph:
+            self._parts.clear()
+            self.is_complete = self.has_unique_parts = False
+            return
+        for value, layout, *_ in pickled:  # they cost most, so they come last
+            self._add(value, layout)
 
     @property
     def size(self) -> int:
         """The number of its parts."""
         return len(self._parts)
 
-    @property
-    def has_changed(self) -> bool:
-        """Whether the row holds something else by now."""
-        return not all(map(_is_as_before, self._parts.values()))
+    def changed_parts(self) -> list[int]:
+        """Return the ids of the parts that hold something else by now."""
+        return [key for key, part in self._parts.items() if not _is_as_before(part)]
 
     def restore(self) -> bool:
         """Undo the row's changes in place, as far as possible. Return whether that was all of them."""
@@ -119,37 +139,56 @@ class RowSnapshot:
         """Return the row as it was: the row itself, unless only a copy can be that."""
         return self.row if self.restore() or not self.is_complete else self.copy()
 
-    def copy(self) -> Any:
-        """Return the row as it was."""
+    def copy(self, changing: Container[int] = ()) -> Any:
+        """Return the row as it was. The parts with these ids count as changed, since they will be."""
+        self._changing = changing
         return self._copy_of(self.row, {})
 
-    def _note(self, value: Any, depth: int) -> None:
-        """This runs for each part of each row, so the usual ones make few calls."""
+    def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Part]) -> None:
+        """Note a value within the parts with these ids. One that needs a pickle is left to the caller.
+
+        This runs for each part of each row, so the usual ones make few calls.
+        """
         kind = type(value)
-        if id(value) in self._parts or (kind is tuple and SCALARS.issuperset(map(type, value))):
+        if id(value) in self._parts:
+            self._has_cycle = self._has_cycle or id(value) in above
             return
-        if kind in _USUAL and depth <= MAX_DEPTH:
+        if kind is tuple and SCALARS.issuperset(map(type, value)):
+            return
+        if self._has_cycle and len(self._parts) > MAX_GRAPH_PARTS:
+            raise _LargeGraph
+        if kind in _USUAL and len(above) <= MAX_DEPTH:
             layout = _USUAL[kind]
             content = layout.base(value)
             self._parts[id(value)] = value, layout, content, ()
             inner = content.values() if layout.base is dict else content
         else:
-            inner = self._note_other(value, depth)
+            inner = self._note_other(value, len(above), pickled)
         if not SCALARS.issuperset(map(type, inner)):
+            above = (*above, id(value))
             for one in inner:
                 if type(one) not in SCALARS:
-                    self._note(one, depth + 1)
+                    self._note(one, above, pickled)
 
-    def _note_other(self, value: Any, depth: int) -> Any:
+    def _note_other(self, value: Any, depth: int, pickled: list[_Part]) -> Any:
         """Return the values that it holds."""
         layout = _layout_of(type(value))
         if layout is None:
             return ()
         if depth > MAX_DEPTH or (layout.is_array and value.dtype.hasobject):
             layout = _Layout(None, is_unique=layout.is_unique)
+        if layout.base is not None:
+            return self._add(value, layout)
+        part = self._parts[id(value)] = value, layout, None, ()
+        pickled.append(part)
+        return ()
+
+    def _add(self, value: Any, layout: _Layout) -> Any:
+        """Return the values that it holds."""
         try:
             part = self._parts[id(value)] = value, layout, *_contents(value, layout)
         except (BadValue, MemoryError):
+            self._parts.pop(id(value), None)
             self.is_complete = False
             return ()
         self.has_unique_parts |= layout.is_unique and bool(part[2] or part[3])
@@ -188,7 +227,7 @@ class RowSnapshot:
     def _has_changed_within(self, first: _Part) -> bool:
         parts, seen = [first], {id(first[0])}
         for part in parts:
-            if not _is_as_before(part):
+            if id(part[0]) in self._changing or not _is_as_before(part):
                 return True
             below = self._parts.keys() & map(id, _inner(part))
             parts += [self._parts[key] for key in below - seen]
@@ -258,6 +297,8 @@ def _size_of_fields(kind: type) -> int:
 def _contents(value: Any, layout: _Layout) -> tuple[Any, list[Any]]:
     base = layout.base
     if base is None:
+        if _holds_open_file(value):
+            raise BadValue("it holds an open file")
         return pickle_of_row(value), []
     fields = [_slot(value, name) for name in layout.slots]
     if layout.has_dict:
@@ -269,6 +310,19 @@ def _contents(value: Any, layout: _Layout) -> tuple[Any, list[Any]]:
     if base is object or base is SimpleNamespace:
         return None, fields
     return base.copy(value, "K") if layout.is_array else base.copy(value), fields
+
+
+def _holds_open_file(value: object) -> bool:
+    attributes = _slot(value, "__dict__")
+    if type(attributes) is not dict:
+        return False
+    if attributes.get("is_closed") is False:  # the stream of httpx is no file, and its pickle leaves it out
+        return True
+    files = (one for one in list(attributes.values()) if issubclass(type(one), IOBase | mmap))
+    try:
+        return not all(file.closed for file in files)
+    except Exception:  # a wrapper may have lost its file
+        return True
 
 
 def _slot(value: object, name: str) -> object:

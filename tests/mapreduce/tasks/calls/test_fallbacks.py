@@ -11,6 +11,7 @@ from mapreduce.tasks import function_state
 from mapreduce.tasks.calls import retry_rule
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing
+from tests.mapreduce.tasks.calls.test_row_snapshots import Handle
 from tests.mapreduce.tasks.calls.test_statuses import error_with
 from tests.mapreduce.tasks.calls.test_whole_tasks import of_iterators, slow, yielding
 from tests.mapreduce.tasks.division.scenes import ROWS
@@ -143,6 +144,23 @@ def test_a_stored_result_shows_that_it_works_and_only_the_other_rows_are_tried_a
     assert run(nothing) == (without([]), 20)
 
 
+def test_a_stored_result_ends_a_succession_of_401(busy, options):
+    statuses = dict.fromkeys(range(5, ROWS, 10), 401)
+    service = answering(busy, statuses)
+    rows = rr.read(busy.gzipped()).map(service, cache="c", ignore_edits=True, fallback=nothing, **options)
+    assert rows.collect() == rows.collect() == without(statuses)
+
+
+def test_an_old_result_that_wins_under_redo_hides_no_expired_key(busy, options):
+    def run(statuses, **more):
+        more |= {"cache": "c", "ignore_edits": True, "fallback": nothing, **options}
+        return rr.read(busy.gzipped()).map(answering(busy, statuses), **more).collect()
+
+    run({})
+    with pytest.raises(rr.TaskFailed, match="11 rows in succession"):
+        run(dict.fromkeys(range(ROWS), 401), redo=lambda _: True)
+
+
 def test_it_is_no_part_of_a_cache_s_version(capsys):
     for fallback in (None, nothing, lambda row, _: row):
         rr.items(["1"]).map(int, cache="c", fallback=fallback).collect()
@@ -169,6 +187,65 @@ def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
     rows = rr.items([1, 2], per_task=2).map_batches(lambda _: 1 / 0, cache="c", fallback=lambda *_: [0])
     with pytest.raises(rr.JobDefinitionError, match="got 2 rows, and gave 1 result"):
         rows.collect()
+
+
+def test_one_side_of_a_join_does_not_show_that_the_other_works(busy):
+    left = rr.read(busy.path).map(lambda line: {"n": line}, fallback=lambda line, _: {"n": line})
+    right = rr.read(busy.gzipped()).map(lambda line: {"n": line / 0}, fallback=lambda line, _: {"n": line})
+    with pytest.raises(rr.TaskFailed, match=f"failed for all {ROWS} rows"):
+        left.join(right, on="n").collect()
+
+
+def test_each_row_of_a_batch_counts(options):
+    rows = rr.items(range(11), per_task=11).map_batches(lambda _: 1 / 0, fallback=lambda *_: [], **options)
+    with pytest.raises(rr.TaskFailed, match="failed for all 11 rows"):
+        rows.collect()
+
+
+def test_equal_rows_of_a_cached_batch_do_not_share_its_result():
+    rows = rr.items([1, 1], per_task=2).map_batches(
+        lambda _: 1 / 0, size=2, cache="c", fallback=lambda some, _: [[] for _ in some]
+    )
+    assert rows.map(lambda row: row.append(0) or len(row), divisible=True).collect() == [1, 1]
+
+
+def test_it_may_yield_the_same_object_again(options):
+    def reusing(_row, _error):
+        row = {}
+        for row["number"] in range(2):
+            yield row
+
+    rows = rr.items([0]).flat_map(lambda n: 1 / n, fallback=reusing, **options)
+    assert rows.collect() == [{"number": 0}, {"number": 1}]
+
+
+def test_a_filter_passes_on_no_row_that_a_failed_call_has_changed(busy):
+    call = slow(busy, {50: 1})
+
+    def is_kept(handle):
+        number, handle.size = handle.size, None
+        handle.size = call(number)
+        return True
+
+    handles = rr.read(busy.gzipped()).map(lambda line: Handle(int(line)), divisible=True)
+    rows = handles.filter(is_kept, fallback=nothing).map(lambda handle: handle.size, divisible=True)
+    assert rows.collect() == without([])
+
+
+def test_it_gets_the_error_of_a_lazy_collection_such_as_a_paginator(options):
+    class Pages:
+        def __init__(self, number):
+            self.number = number
+
+        def __iter__(self):
+            yield self.number
+            yield 1 // self.number
+
+    def pages(number):
+        return Pages(number)
+
+    rows = rr.items([2, 0], per_task=2).flat_map(pages, fallback=lambda *_: ["none"], **options)
+    assert rows.collect() == [2, 0, "none"]
 
 
 def test_a_generator_s_earlier_results_are_replaced(busy):
@@ -217,6 +294,35 @@ def text_of(_row, error):
 def test_a_row_that_crashes_where_others_work_goes_to_it(busy, chained):
     rows = chained(rr.read(busy.gzipped()), fatal(busy, [50, 51])).collect()
     assert [None if "MemoryError" in str(row) else row for row in rows] == without([50, 51])
+
+
+def test_a_crash_behind_a_flat_map_gives_it_no_other_row_of_the_record(busy):
+    parts = rr.items([range(start, start + 50) for start in range(0, ROWS, 50)]).flat_map(list)
+    assert parts.map(fatal(busy, [75]), fallback=nothing).collect() == without([75])
+
+
+def test_the_next_row_is_not_given_up_for_a_crashed_one_that_never_comes(busy):
+    def is_due(line):
+        return line != "50" or [called for called, _ in busy.calls].count("50") < 3
+
+    rows = rr.read(busy.gzipped()).filter(is_due, divisible=True).map(fatal(busy, [50]), fallback=nothing)
+    assert rows.collect() == [*range(50), *range(51, ROWS)]
+
+
+def test_a_function_that_is_used_twice_falls_back_where_it_has_crashed(busy):
+    call = fatal(busy, [ROWS + 50])
+
+    def shifted(line):
+        return call(line) + ROWS
+
+    first = rr.read(busy.gzipped()).map(shifted, fallback=lambda *_: 0)
+    assert first.map(shifted, fallback=nothing).collect()[49:52] == [2 * ROWS + 49, None, 2 * ROWS + 51]
+
+
+def test_skip_takes_a_crash_of_another_function(busy):
+    rows = rr.read(busy.gzipped()).map(fatal(busy, [50]), divisible=True).map(int, fallback=nothing)
+    with rr.session(inline=True, on_bad_record="skip:1"):
+        assert rows.collect() == [*range(50), *range(51, ROWS)]
 
 
 def test_but_not_if_every_row_crashes_nor_if_another_function_does(busy):

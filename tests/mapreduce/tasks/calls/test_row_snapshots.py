@@ -6,6 +6,7 @@ import threading
 from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from dataclasses import dataclass, field
 from decimal import Decimal
+from itertools import pairwise
 from types import SimpleNamespace
 
 import numpy as np
@@ -85,9 +86,9 @@ def test_a_changed_row_is_copied_and_restored_as_it_was(kind, is_nested):
     part = make()
     row = ("key", {"part": part}) if is_nested else part
     before, snapshot = repr(row), RowSnapshot(row)
-    assert not snapshot.has_changed
+    assert not snapshot.changed_parts()
     change(part)
-    assert snapshot.has_changed
+    assert snapshot.changed_parts()
     copy = snapshot.copy()
     assert (repr(copy), type(copy)) == (before, type(row))
     change(copy[1]["part"] if is_nested else copy)
@@ -151,6 +152,57 @@ def test_a_row_with_what_cannot_be_pickled_is_never_restored(part):
     assert not snapshot.is_complete
     assert not snapshot.restore()
     assert snapshot.copy()["part"] is part
+
+
+class Download:
+    """Like a streamed response, it reads its file when it is pickled."""
+
+    def __init__(self):
+        self.raw, self.content = io.BytesIO(b"body"), b""
+
+    def __getstate__(self):
+        self.content = self.content or self.raw.read()
+        return {"content": self.content}
+
+
+def test_an_object_that_holds_an_open_file_is_not_pickled():
+    download = Download()
+    assert not RowSnapshot([download]).is_complete
+    assert released([held(download)]) == [download]
+    download.content = download.raw.read()
+    assert download.content == b"body"
+    download.raw.close()
+    assert RowSnapshot([download]).is_complete
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+def test_nor_is_a_response_that_is_not_closed_since_its_copy_would_have_no_stream(is_closed):
+    response = Handle()
+    response.is_closed = is_closed
+    assert RowSnapshot(response).is_complete == is_closed
+
+
+def test_a_node_of_a_large_graph_is_neither_walked_nor_copied():
+    pickled = []
+
+    class Document(Handle):
+        def __reduce__(self):
+            pickled.append(self)
+            return super().__reduce__()
+
+    root = SimpleNamespace(document=Document())
+    root.children = [SimpleNamespace(parent=root, text=[]) for _ in range(1000)]
+    snapshot = RowSnapshot(node := root.children[0])
+    assert (snapshot.is_complete, snapshot.size, pickled) == (False, 0, [])
+    assert released([held(node)])[0] is node
+    assert RowSnapshot([Page() for _ in range(1000)]).is_complete
+
+
+def test_a_long_chain_of_parts_does_not_overflow_the_stack():
+    links = [[] for _ in range(5000)]
+    for link, following in pairwise(links):
+        link.append(following)
+    assert len(RowSnapshot(links).copy()) == len(links)
 
 
 def test_a_deep_row_is_copied_too():
