@@ -89,6 +89,7 @@ NOTICED_BY = {
     "tapes-count-nothing": 18,
     "saves-ignored": 2,
     "failures-overtake-saves": 2,
+    "returning-attempts-stay": 11,
     "leavers-do-not-wait": 6,
     "names-from-the-start": 116,
     "claims-forgotten": 48,

@@ -20,6 +20,7 @@ from mapreduce.engines.ring.leader import lock_manager, peer_deaths
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.fragment_grants import FragmentGrants
 from mapreduce.engines.ring.leader.lock_manager import LockManager
+from mapreduce.engines.ring.leader.surplus_attempts import SurplusAttempts
 from mapreduce.engines.ring.replicas.restoring import Copies
 from mapreduce.engines.ring.worker import saves, worker_job
 from mapreduce.engines.ring.worker.lock_claims import LockClaims
@@ -547,6 +548,12 @@ PLANTS: dict[str, Plant] = {
             "a failed call is reported before its attempt's saves are in the record",
             lambda interception: interception.replace(saves, "WITHHOLD_S", 0.0),
             SAVED,
+        ),
+        Plant(
+            "returning-attempts-stay",
+            "the attempts of a worker that returns go on beside those that have replaced them",
+            _answers(SurplusAttempts, "dismiss", ()),
+            "returns",
         ),
         Plant(
             "leavers-do-not-wait",

@@ -17,6 +17,7 @@ from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.machines import PORT, Machine
 from tools.simulation.peers.misfortunes import Misfortunes, draw_faults
 from tools.simulation.peers.network import Network
+from tools.simulation.peers.overlaps import Overlaps
 
 __all__ = ["PeersWorld", "Violation"]
 
@@ -76,6 +77,7 @@ class PeersWorld:
         self.winners = promises.Winners(self.fail)
         self.winners.may_fork = self.is_pair = is_pair
         self.copies = promises.Copies(self.machines, self.fail)
+        self._overlaps = Overlaps(self.network)
         self.misfortunes = Misfortunes(self, child_random(seed, "faults"), enabled)
         self.jobs_known: Callable[[], list[str]] = list
         self.jobs_at_work: Callable[[], list[str]] = list
@@ -215,6 +217,8 @@ class PeersWorld:
     def pass_time(self, seconds: float) -> None:
         """Let time pass, and see after peers that have ended by themselves."""
         self.kernel.run(self.kernel.now + seconds)
+        for problem in self._overlaps.problems(self.present(), self.kernel.now):
+            self.fail(problem)
         for machine in self.present():
             if machine.is_up:
                 if machine.engine is not None and machine.engine.parts.faults.count:

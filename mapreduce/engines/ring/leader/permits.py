@@ -14,7 +14,7 @@ Why it is safe
 3. After a takeover no permit is free until each worker has listed its attempts, which then hold permits. By
    then that worker ignores the earlier leader's grants.
 4. A worker that stays silent for `lease_s` counts as stopped, or a dead one would block the job. If it is
-   only cut off, its attempts exceed the limit until they end. They count again once it reports them.
+   only cut off, its attempts exceed the limit until it reports them (`surplus_attempts`).
 """
 
 from __future__ import annotations
@@ -87,6 +87,10 @@ class Permits:
         # A worker claims its job's share of the slots, and at least one more attempt to queue.
         usable = max(peer.idle, peer.room_left - 1)
         return max(0, min(self.free, usable, peer.slots - held))
+
+    def is_held_by(self, attempt: int) -> bool:
+        """Whether an attempt has one."""
+        return attempt in self._held
 
     def granted(self, worker: NodeId, attempt: int, grant: int, now: float) -> None:
         """An attempt goes to a worker, in the grant with this number."""

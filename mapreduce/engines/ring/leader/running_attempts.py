@@ -34,10 +34,14 @@ class RunningAttempts:
         }
         return any(attempt in before and before[attempt][1] < count for attempt, (_, count) in now.items())
 
+    def live(self, peer: NodeId, attempt: int) -> Live:
+        """Return an attempt's figures, which are 0 if it has reported none."""
+        reported = self._of_peer.get(peer, {}).get(attempt)
+        return (unpack_live(reported[0].live) if reported else None) or Live()
+
     def position(self, peer: NodeId, attempt: int, reads: TaskInput | None, *, is_reduce: bool) -> str:
         """Say where an attempt is in its input and its code, as far as that is known."""
-        reported = self._of_peer.get(peer, {}).get(attempt)
-        live = (unpack_live(reported[0].live) if reported else None) or Live()
+        live = self.live(peer, attempt)
         facts = []
         if reads is not None:
             start = f" from byte {reads.start:,}" if isinstance(reads, InputSplit) and reads.start else ""

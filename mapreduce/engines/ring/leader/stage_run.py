@@ -45,6 +45,7 @@ from mapreduce.engines.ring.leader.permits import Permits
 from mapreduce.engines.ring.leader.running_attempts import RunningAttempts
 from mapreduce.engines.ring.leader.stragglers import has_read_nothing, note_progress
 from mapreduce.engines.ring.leader.suitability import Suitability
+from mapreduce.engines.ring.leader.surplus_attempts import SurplusAttempts
 from mapreduce.engines.ring.leader.tape_choice import MAX_WITH_SAVES, needless_tapes
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
@@ -145,6 +146,13 @@ class StageRun:
             config=config,
             now=now,
         )
+        self._surplus = SurplusAttempts(
+            has_backups=has_backups,
+            pool=self.pool,
+            permits=permits,
+            divisions=self.fragments.divisions,
+            running=self.running,
+        )
         self._plan = plan
         self._peers = peers
         self._tracker = tracker
@@ -220,9 +228,12 @@ class StageRun:
     def working(self, peer: PeerState, report: Working, now: float) -> Messages:
         """Renew leases, adopt an earlier leader's attempts, and take back those that the worker lacks."""
         held = {one.attempt for one in report.held}
+        adopted = []
         unwanted = []
         for one in report.held:
-            attempt = self.pool.attempts.get(one.attempt) or self._adopt(peer, one, now)
+            attempt = self.pool.attempts.get(one.attempt)
+            if attempt is None and (attempt := self._adopt(peer, one, now)) is not None:
+                adopted.append(attempt)
             if attempt is not None:
                 self._renew(attempt, one, now)
             elif one.phase is not Phase.FINISHED:  # the finished are settled when they are reported
@@ -237,6 +248,7 @@ class StageRun:
             if not self._may_be_in_flight(number, report, now):
                 self._lost(peer, number)
         messages = [self.grants.revoke(peer.node, unwanted, force=True)] if unwanted else []
+        messages += map(self._discard, self._surplus.dismiss(adopted))
         return messages + self.grants.grant_to_all(now) + self.grants.revoke_queued(now)
 
     def _renew(self, attempt: GrantedAttempt, held: HeldAttempt, now: float) -> None:
@@ -269,7 +281,7 @@ class StageRun:
     def _adopt(self, peer: PeerState, one: HeldAttempt, now: float) -> GrantedAttempt | None:
         """Take over an attempt that we did not grant, or had given up."""
         fragment = one.rows.fragment if one.rows else None
-        if peer.is_left_out or self.fragments.is_recorded(one.attempt):
+        if peer.is_left_out or self._is_decided(one.attempt):
             return None
         if not self.fragments.divisions.is_useful(one.task, fragment):
             return None
@@ -282,6 +294,9 @@ class StageRun:
                 self._journal.fragment(one.attempt, fragment.start, fragment.stop)
         return attempt
 
+    def _is_decided(self, attempt: int) -> bool:
+        return attempt in self._surplus.dismissed or self.fragments.is_recorded(attempt)
+
     def finished(self, worker: NodeId, report: Finished, now: float) -> Messages:
         """Take finished attempts; the first of each task is gathered for the next proposal."""
         settled = []
@@ -290,7 +305,7 @@ class StageRun:
             if (
                 not 0 <= item.task < self.pool.count
                 or self.pool.states[item.task] is TaskState.COMMITTED
-                or self.fragments.is_recorded(item.attempt)
+                or self._is_decided(item.attempt)
             ):
                 settled.append(item.attempt)
             elif item.result.tape is not None:
@@ -370,7 +385,7 @@ class StageRun:
                     f"{piece.name}, which an earlier job has kept, is lost; run the job again to compute it"
                 )
                 return Failure(kind=KeptLost.__name__, message=text)
-        elif is_refused or (may_retry(failure) and tried < max_attempts):
+        elif is_refused or ((may_retry(failure) or is_for_lack_of_room(failure)) and tried < max_attempts):
             return None
         return final_failure(failure, step.name, self.stage.kind, report.task, tried, max_attempts)
 
@@ -488,11 +503,7 @@ class StageRun:
                 self._count_taped(item, holders)
                 self._let_go(worker, number)
             messages.append(self.settled(worker, [number]))
-        for attempt in useless:
-            if attempt.number not in proposed:
-                self._journal.discarded(attempt.number)
-                self._let_go(attempt.worker, attempt.number)
-                messages.append(self.grants.revoke(attempt.worker, [attempt.number], force=True))
+        messages += [self._discard(attempt) for attempt in useless if attempt.number not in proposed]
         return messages + self._free_tapes([one for one in stored if one not in self.fragments.recorded])
 
     def _free_tapes(self, attempts: Sequence[int]) -> Messages:
@@ -513,6 +524,11 @@ class StageRun:
         else:
             self._journal.taped(item.attempt, extent.start, extent.stop)
             self._counts.given_back(item.attempt)
+
+    def _discard(self, attempt: GrantedAttempt) -> Addressed:
+        self._journal.discarded(attempt.number)
+        self._let_go(attempt.worker, attempt.number)
+        return self.grants.revoke(attempt.worker, [attempt.number], force=True)
 
     def _let_go(self, worker: NodeId, number: int) -> None:
         if (peer := self._peers.get(worker)) is not None:

@@ -16,6 +16,7 @@ faults, in an order that chance would hardly find. The seed decides sizes, victi
 `launches`        a story about a launched script that loses its peer
 `links`           a story about the bytes that jobs move on slow links
 `standstill`      a story about copies that must return while no task ends
+`returns`         a story about a machine that pauses or is cut off during a slow job
 `stored`          what lies on the disks and what arrives there, checked for `month`
 `month`           a story about a ring with unlike disks that is kept for a month
 `power`           a story about a job whose machines lose power, and return one by one

@@ -25,6 +25,7 @@ from tools.simulation.peers.long import (
     pairs,
     power,
     results,
+    returns,
     standstill,
 )
 from tools.simulation.peers.long.ring import Ring
@@ -99,6 +100,7 @@ _LONG: dict[str, Plot] = {
     "dead-disk": bad_disks.dead_disk,
     "read-errors": bad_disks.read_errors,
     "damage": bad_disks.damage,
+    "returns": returns.returns,
     WHOLE_MONTH: month.whole_month,
 }
 NAMES = (STORM, STORM_OF_TWO, DIVIDED, SAVED, *_LONG)

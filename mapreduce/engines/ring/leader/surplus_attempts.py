@@ -1,0 +1,107 @@
+"""Ends the attempts that are too many once a paused or cut-off worker is back.
+
+Its attempts were granted again meanwhile. A leader that was away has also granted some to its own worker.
+The leader adopts them all, and then *dismisses* some. Only attempts that hold a slot or wait for one count.
+
+=====================================================  ======================================================
+an adopted attempt                                     dismissed is
+=====================================================  ======================================================
+shares rows with others, and the step has no backups   it or they, whichever is behind
+is a fragment whose next rows are on a tape, likewise  it
+exceeds the step's limit                               the same, even with backups; then the latest to begin
+=====================================================  ======================================================
+
+Attempts are compared by their rows, then by how long they have run. If nothing tells them apart, the adopted
+one is dismissed.
+
+Why it is safe
+--------------
+1. *Every surplus is seen.* A worker lists its attempts each beat, and only adoption adds one without a grant.
+2. *Of two attempts, one goes on.* A dismissed one is not adopted again, though a late list may show it ahead.
+   It is revoked again instead. A new leader decides anew, but by then the workers ignore this one.
+3. *No dismissed output wins.* Its worker deletes it when the revocation arrives. Saves and the results in a
+   cache stay, as after a crash.
+4. *No permit is free too early.* A dismissed attempt holds its own until its worker lists it no more.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from mapreduce.engines.protocol.divisions import Divisions
+from mapreduce.engines.protocol.task_pool import GrantedAttempt, Phase, TaskPool
+from mapreduce.engines.ring.leader.permits import Permits
+from mapreduce.engines.ring.leader.running_attempts import RunningAttempts
+
+__all__ = ["SurplusAttempts"]
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
+class SurplusAttempts:
+    """Chooses them for one stage. The caller takes them out of the pool, and revokes them.
+
+    Attributes:
+        dismissed: These attempts have been chosen.
+    """
+
+    has_backups: bool
+    pool: TaskPool
+    permits: Permits
+    divisions: Divisions
+    running: RunningAttempts
+    dismissed: set[int] = field(default_factory=set)
+
+    def dismiss(self, adopted: Sequence[GrantedAttempt]) -> list[GrantedAttempt]:
+        """Return the attempts to end, now that these have been adopted."""
+        ended = []
+        for attempt in adopted:
+            if self._computes(attempt) and (not self.has_backups or self._beyond_limit()):
+                losers = self._losers(attempt)
+                self.dismissed.update(one.number for one in losers)
+                ended += losers
+        latest = self._beyond_limit() if adopted else []
+        self.dismissed.update(one.number for one in latest)
+        return ended + latest
+
+    def _computes(self, attempt: GrantedAttempt) -> bool:
+        return attempt.phase in (Phase.QUEUED, Phase.RUNNING) and attempt.number not in self.dismissed
+
+    def _beyond_limit(self) -> list[GrantedAttempt]:
+        """An attempt that has reported its tape is in the pool without a permit."""
+        if not self.permits.limit:
+            return []
+        holders = [one for one in self.pool.attempts.values() if self.permits.is_held_by(one.number)]
+        oldest_first = sorted(filter(self._computes, holders), key=self._age, reverse=True)
+        return oldest_first[self.permits.limit :]
+
+    def _losers(self, adopted: GrantedAttempt) -> list[GrantedAttempt]:
+        others = (one for one in self.pool.of_task(adopted.task) if one is not adopted)
+        rivals = [one for one in others if self._computes(one) and _share_rows(one, adopted)]
+        rows = self._rows(adopted)
+        if (fragment := adopted.fragment) is not None:
+            gap = self.divisions.gap_of(adopted.task, fragment)
+            assert gap is not None, "or it would not have been adopted"
+            rows -= max(0, gap.start - fragment.start)
+            if rows < 0 or gap.stop < fragment.stop:
+                return [adopted]
+        if not rivals or (rows, self._age(adopted)) > (
+            sum(map(self._rows, rivals)),
+            max(map(self._age, rivals)),
+        ):
+            return rivals
+        return [adopted]
+
+    def _rows(self, attempt: GrantedAttempt) -> int:
+        """Return how many rows an attempt has reached. A task's own counts those that it replays."""
+        records = self.running.live(attempt.worker, attempt.number).records
+        return max(records, attempt.first_row) if attempt.fragment is None else records
+
+    def _age(self, attempt: GrantedAttempt) -> tuple[bool, float]:
+        return attempt.phase is Phase.RUNNING, self.running.live(attempt.worker, attempt.number).running_s
+
+
+def _share_rows(one: GrantedAttempt, other: GrantedAttempt) -> bool:
+    if one.fragment is None or other.fragment is None:
+        return True
+    return one.fragment.start < other.fragment.stop and other.fragment.start < one.fragment.stop
