@@ -27,7 +27,7 @@ class Cause(StrEnum):
     """The record has no code; see `read_cause`."""
     OTHER = "other"
     NO_ROOM = "no_room"
-    """A peer could not store an attempt's input, or what the attempt wrote."""
+    """A peer could not store an attempt's input, or what the attempt wrote; or its cache's disk fails."""
     BLOCK_LOST = "block_lost"
     """No running peer has a block of an input or a side file. The client may send it again."""
     OUT_OF_MEMORY = "out_of_memory"

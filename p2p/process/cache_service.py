@@ -4,8 +4,9 @@ A *round* publishes one spool. One begins when a job begins or ceases to use the
 when the peer starts, and before it leaves. *Upkeep* merges or fetches tables, which may take minutes, so it
 has a child process of its own.
 
-When a peer comes or goes, tasks move to machines that lack their logs. So for `CATCH_UP_S` after that, all
-peers *catch up*. What a round does, and what follows it, depends only on the cache's state on this peer:
+When a peer comes, goes or runs out of room, tasks move to machines that lack their logs. So for `CATCH_UP_S`
+after that, all peers *catch up*. What a round does, and what follows it, depends only on the cache's state on
+this peer:
 
 ===========  ======================================  ==========  ===========  ==============================
 state        when                                    keeps logs  next round   upkeep after the round
@@ -13,13 +14,14 @@ state        when                                    keeps logs  next round   up
 idle         no job uses it                          no          if it fails  none
 used         a job uses it                           yes         in 40 s      in 40 s, if it is this peer's
                                                                               turn to merge
+wary         a job uses it, and a peer lacks room    yes         in 40 s      at once: the same, and to fetch
 catching up  a job uses it, and peers catch up       yes         in 5 s       at once, to fetch newer tables
 awaited      no job uses it yet, and peers catch up  yes         in 5 s       none
 draining     a job uses it, and the peer leaves      yes         in 5 s       none
 leaving      no job uses it, and the peer leaves     no          if it fails  none
 ===========  ======================================  ==========  ===========  ==============================
 
-A client may also ask for a merge. Without caches, the service is never due and starts no process.
+A client may also ask for a merge. Without caches, the service starts no process.
 
 Shell: has processes started and ended.
 """
@@ -37,12 +39,13 @@ from typing import NamedTuple
 from msgspec import msgpack
 from msgspec.structs import replace
 
-from mapreduce.engines.ring.replicas.placement import can_hold
+from mapreduce.engines.ring.replicas.placement import can_hold, lacks_room
 from mapreduce.packing.specs.spec import RingCache
 from mapreduce.plan import CACHE_FULL_MARK
 from mapreduce.system.whole_files import discard
 from membership.swim.effects import Event, MemberDied, MemberJoined, MemberLeft, MemberReturned
 from membership.swim.swim import Swim
+from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.service import Effect, Origin, Reply, Service
 from p2p.messages.caches import CachePublished, Publish, PublishCache, Upkeep, merger_of
@@ -75,6 +78,8 @@ class _State(NamedTuple):
 
 _IDLE = _State(keeps_logs=False, pause_s=PUBLISH_EVERY_S)
 _USED = _State(keeps_logs=True, pause_s=PUBLISH_EVERY_S, upkeep_after_s=PUBLISH_EVERY_S, merges_in_turn=True)
+# That peer's tasks may go on for hours before they move.
+_WARY = _USED._replace(upkeep_after_s=0.0, fetches=True)
 # It does not merge, since every peer would fetch the merged table again.
 _CATCHING_UP = _State(keeps_logs=True, pause_s=HURRIED_EVERY_S, upkeep_after_s=0.0, fetches=True)
 # After a restart, an unfinished job comes back only once its leader has offered it.
@@ -114,6 +119,8 @@ class CacheService(Service):
         self._upkeeper = CacheChild(self._start, self._begin_upkeep, self._end_upkeep)
         self._spools.on_change = partial(self._publisher.schedule, at_latest=0.0)
         self._catch_up_until = -inf
+        self._own_meta = self._swim.me.meta
+        self._without_room: set[NodeId] = set()
         self._is_leaving = False
         self._round = _Round()
         # A request waits for a round that begins after it: a running one may have passed its results.
@@ -137,6 +144,7 @@ class CacheService(Service):
             used and isinstance(event, MemberJoined)
         ):
             self._catch_up(used, now)
+        self._note_room(now)
         return ()
 
     def receive(self, question: PublishCache, origin: Origin, now: float) -> Sequence[Effect]:
@@ -170,18 +178,28 @@ class CacheService(Service):
 
     def tick(self, now: float) -> Sequence[Effect]:
         """See `Service.tick`."""
+        self._note_room(now)
         self._publisher.tick(now)
         self._upkeeper.tick(now)
         return ()
 
     def next_deadline(self) -> float:
         """See `Service.next_deadline`."""
+        if self._swim.me.meta != self._own_meta:  # no event tells of our own marks
+            return 0.0
         return min(self._publisher.next_deadline(), self._upkeeper.next_deadline())
 
     def close(self) -> None:
         """End the children."""
         self._publisher.close()
         self._upkeeper.close()
+
+    def _note_room(self, now: float) -> None:
+        self._own_meta = self._swim.me.meta
+        before = self._without_room
+        self._without_room = {one.id for one in self._swim.view.ring_members if lacks_room(one)}
+        if self._without_room - before:
+            self._catch_up(self._spools.used(), now)
 
     def _catch_up(self, caches: Iterable[RingCache], now: float) -> None:
         self._catch_up_until = now + CATCH_UP_S
@@ -201,7 +219,9 @@ class CacheService(Service):
         if cache in self._spools.used():
             if self._is_leaving:
                 return _DRAINING
-            return _CATCHING_UP if is_catching_up else _USED
+            if is_catching_up:
+                return _CATCHING_UP
+            return _WARY if self._without_room else _USED
         if is_catching_up:
             return _AWAITED
         return _LEAVING if self._is_leaving else _IDLE

@@ -26,7 +26,7 @@ Why it is safe
    that is damaged, or of an unknown format, stays.
 4. A damaged entry is a miss, with a warning. A cache that cannot be listed or opened is an error: to take it
    for empty would pay for every row again.
-5. No call begins unless the disk has room for its result.
+5. No call begins unless the disk has room for its result. On a ring, the task then moves to another peer.
 6. A new entry is later than all that its client has seen, whatever the clocks say. A result that `redo`
    replaces is hidden by a mark that follows its successor, and merges keep both.
 7. Results are bytes to all but the tasks: nothing else opens their pickles.

@@ -19,7 +19,7 @@ from typing import NamedTuple, Protocol
 from weakref import WeakSet
 
 from mapreduce.context import task
-from mapreduce.errors import EnvironmentFailed, JobError
+from mapreduce.errors import Cause, EnvironmentFailed, JobError
 from mapreduce.plan import CACHE_FULL_MARK, CACHE_SPOOL, CACHE_TABLES
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.plain_text import size_text
@@ -47,7 +47,7 @@ MAX_LISTINGS = 20  # for one lookup, if files keep vanishing
 
 
 class CacheFull(JobError):
-    """Results cannot be stored, so the job stops before it pays for more."""
+    """Results cannot be stored, so no more are paid for. With `Cause.NO_ROOM`, another peer may do."""
 
 
 class Folders(NamedTuple):
@@ -165,7 +165,8 @@ class Store:
                 except (OSError, sqlite3.Error) as error:  # most likely a file was sealed or merged
                     self._listed_at = None
                     problem = str(error)
-        raise EnvironmentFailed(f"cannot read the cache in {self._folders.logs}: {problem}")
+        failure = EnvironmentFailed(f"cannot read the cache in {self._folders.logs}: {problem}")
+        raise failure.because(Cause.NO_ROOM)
 
     def _entries(self, keys: Sequence[bytes], wants_latest: bool) -> list[Entry]:
         if self._listed_at is None or keys[0] in self._unlisted:
@@ -291,7 +292,7 @@ class Store:
         return CacheFull(
             f"cannot store more results in {self._folders.logs}: {reason}; "
             "make room and run again, which reuses those that are stored"
-        )
+        ).because(Cause.NO_ROOM)
 
 
 _open_stores: WeakSet[Store] = WeakSet()

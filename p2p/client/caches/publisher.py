@@ -16,7 +16,7 @@ from contextlib import suppress
 
 from msgspec import msgpack
 
-from mapreduce.errors import EnvironmentFailed, RingreduceError
+from mapreduce.errors import EnvironmentFailed, JobError, RingreduceError
 from mapreduce.plan import CACHE_FULL_MARK
 from mapreduce.system.durable import write_durably
 from mapreduce.system.optional_files import bytes_in
@@ -94,7 +94,10 @@ def publish(client: FileClient, order: Publish) -> str:
             raise
     discard(full_mark)
     if not order.keeps_files:
-        _clear(order.spool, sizes)
+        try:
+            _clear(order.spool, sizes)
+        except OSError as error:  # all is published, so a read-only disk must not keep jobs out
+            return f"a peer cannot clear {order.spool} ({error.strerror}), so removed results may come back"
     if any(log.is_damaged for log in logs):
         return f"some results of the cache {name!r} are damaged; their rows are computed again"
     return ""
@@ -130,10 +133,13 @@ def _clear(spool: str, published_sizes: dict[str, int]) -> None:
 
 
 def _scratch(spool: str, source_bytes: int) -> WorkDirectory:
-    """Return a folder on the peer's disk, or among the temporary files if that lacks the room."""
+    """Return a folder on the peer's disk, or among the temporary files if that takes no more."""
     spools = os.path.dirname(spool)
-    make_folder(spools)
-    return WorkDirectory(spools if has_room(spools, source_bytes) else None)
+    with suppress(OSError, JobError):
+        make_folder(spools)
+        if has_room(spools, source_bytes):
+            return WorkDirectory(spools)
+    return WorkDirectory()
 
 
 def keep_up(client: FileClient, order: Upkeep) -> None:

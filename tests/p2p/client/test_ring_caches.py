@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import errno
 import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, nullcontext, suppress
 from pathlib import Path
 from types import SimpleNamespace
@@ -189,6 +190,24 @@ def test_a_full_ring_stops_the_calls_and_loses_nothing(ring: Ring) -> None:
     ring.publish()
     ring.publish(2)
     assert ring.rows_of_next_job() == [0, 2]
+
+
+def test_a_read_only_disk_keeps_no_result_from_the_ring(ring: Ring, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refusing(real: Callable[..., None]) -> Callable[..., None]:
+        def change(path: str, *arguments: Any, **options: Any) -> None:
+            if str(path).startswith(str(ring.spool.parent)):
+                raise OSError(errno.EROFS, "Read-only file system")
+            real(path, *arguments, **options)
+
+        return change
+
+    ring.compute(0)
+    ring.task.sync()
+    with monkeypatch.context() as patch:
+        for name in ("mkdir", "unlink"):
+            patch.setattr(os, name, refusing(getattr(os, name)))
+        assert "Read-only" in ring.publish()
+    assert ring.rows_of_next_job() == [0]
 
 
 def test_damage_in_a_spool_costs_only_the_damaged_results(ring: Ring) -> None:

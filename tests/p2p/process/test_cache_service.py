@@ -10,9 +10,11 @@ from typing import Any
 
 import pytest
 from msgspec import msgpack
+from msgspec.structs import replace
 
+from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.packing.specs.spec import RingCache
-from membership.swim.effects import MemberDied
+from membership.swim.effects import MemberDied, MemberUpdated
 from membership.view import Member, View
 from p2p.core.service import Origin
 from p2p.messages.caches import CachePublished, Publish, PublishCache, Upkeep
@@ -136,6 +138,32 @@ def test_a_peer_that_takes_over_tasks_fetches_newer_tables_for_a_while(peer: Pee
     peer.upkeeps.clear()
     peer.wait(200)
     assert not any(order.fetches for order in peer.upkeeps)
+
+
+def test_a_peer_that_runs_out_of_room_publishes_at_once(peer: Peer) -> None:
+    peer.spools.use("job", PLAN)
+    peer.wait(10)
+    peer.swim.me = replace(ME, meta=((FULL, "1"),))
+    peer.swim.view = View.of([peer.swim.me, OTHER])
+    assert peer.wait(1) == [True]
+
+
+def test_peers_fetch_newer_tables_for_as_long_as_another_lacks_room(peer: Peer) -> None:
+    def fetches_in(seconds: float) -> bool:
+        peer.upkeeps.clear()
+        peer.wait(seconds)
+        return any(order.fetches for order in peer.upkeeps)
+
+    peer.spools.use("job", PLAN)
+    peer.wait(10)
+    full = replace(OTHER, meta=((FULL, "1"),))
+    peer.swim.view = View.of([ME, full])
+    peer.service.hear(MemberUpdated(full, OTHER), peer.now)
+    assert [fetches_in(2), fetches_in(600), fetches_in(60)] == [True] * 3
+    peer.swim.view = View.of([ME, OTHER])
+    peer.service.hear(MemberUpdated(OTHER, full), peer.now)
+    peer.wait(60)
+    assert not fetches_in(200)
 
 
 def test_a_job_that_names_no_version_gets_the_tables_of_all(peer: Peer) -> None:

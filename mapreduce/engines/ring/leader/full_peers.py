@@ -11,8 +11,8 @@ event                               response
 a peer announces a full disk        Its queued tasks move. Its running ones go on, and may well succeed.
 it cannot store a task's input      The task moves, and no attempt is counted. The peer does not get that
                                     task again while it is marked.
-a running attempt finds no space    The task moves, and no attempt is counted, if a peer with room has yet
-                                    to try it. So a task that fills every disk still fails.
+a running attempt finds no space,   The task moves, and no attempt is counted, if some peer has neither a
+or cannot use its cache             mark nor failed so with it. A task that fills every disk still fails.
 all candidates have returned it     The job waits, and says so at once. If all peers are full, it fails in
                                     the end (`mapreduce.engines.ring.leader.room_watch`).
 the mark is withdrawn               The peer is a candidate like any other.

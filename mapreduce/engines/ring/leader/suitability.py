@@ -103,6 +103,7 @@ class Suitability:
         self._held = HeldTasks(absent, inputs, pool)
         self._missing = MissingInputs()
         self._returned = ReturnedTasks()
+        self._unwritten: dict[int, set[NodeId]] = {}  # by task: the peers where it has found no room
 
     @property
     def workers(self) -> frozenset[NodeId]:
@@ -143,6 +144,8 @@ class Suitability:
         if is_full and self._returned.has_returned(node, task):
             return False
         if (is_full or self.eligible.has_pinned) and node not in self.candidates(task):
+            return False
+        if node in self._unwritten.get(task, ()) and self._with_room(task):
             return False
         avoided = self._pool.avoids(task)
         slow = self.eligible.slow
@@ -191,9 +194,11 @@ class Suitability:
         is_returned = lacked_room and is_innocent(failure)
         if is_returned:
             self._returned.add(report.task, node)
-        if lacked_room and self._has_room_elsewhere(report.task, node):
-            counts = False
-        is_refused = is_of_loading(report.failure) and self._has_room_elsewhere(report.task, node)
+        elif lacked_room:
+            self._unwritten.setdefault(report.task, set()).add(node)
+            counts = counts and not self._with_room(report.task)
+        untried = self._with_room(report.task).difference([node], self._pool.avoids(report.task))
+        is_refused = is_of_loading(report.failure) and bool(untried)
         if is_refused:  # the peer has joined or changed since the submission
             counts = False
             self.rests.rest(node, now)
@@ -218,15 +223,16 @@ class Suitability:
         tried = self._pool.avoids(task)
         return node in tried and bool(self.workers.difference(tried))
 
-    def _has_room_elsewhere(self, task: int, node: NodeId) -> bool:
-        """Whether another peer with room may run a task, and has not failed on it."""
-        return bool(self.candidates(task).difference([node], self.eligible.full, self._pool.avoids(task)))
+    def _with_room(self, task: int) -> frozenset[NodeId]:
+        """Return a task's candidates that have no mark, and where no write of it has failed."""
+        return self.candidates(task).difference(self.eligible.full, self._unwritten.get(task, ()))
 
     def finished(self, node: NodeId, task: int, result: AttemptResult, now: float) -> None:
         """A worker's attempt has won its task."""
         if self.reducers is not None:
             self.reducers.finished(node, result, now)
         self._returned.finished(task)
+        self._unwritten.pop(task, None)
         self.streak.end()
         self.rests.clear(node)
         self.locality.finished(node, now)

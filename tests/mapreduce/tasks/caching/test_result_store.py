@@ -17,7 +17,7 @@ import pytest
 
 from mapreduce.engines.engine import OtherCluster
 from mapreduce.engines.kept.directory import KeptDirectory
-from mapreduce.errors import EnvironmentFailed, UsageError
+from mapreduce.errors import Cause, EnvironmentFailed, JobError, UsageError
 from mapreduce.system import durable
 from mapreduce.tasks.caching import local_caches, result_logs, result_store, result_tables
 from mapreduce.tasks.caching.local_caches import LocalCaches
@@ -303,8 +303,35 @@ def test_no_call_begins_without_room_for_a_result_like_the_last(
 
 def test_a_result_that_no_table_could_hold_is_refused(cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(result_store, "MAX_RESULT_BYTES", 5)
-    with pytest.raises(CacheFull, match="return its path"):
+    with pytest.raises(CacheFull, match="return its path") as raised:
         cache.log(0)
+    assert raised.value.cause_code is Cause.OTHER
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.EROFS, errno.EIO])
+@pytest.mark.parametrize(("where", "name"), [(os, "open"), (os, "write"), (os, "listdir"), (durable, "sync")])
+def test_any_fault_of_the_disk_is_the_peers_and_stops_the_next_call(
+    cache: Cache, monkeypatch: pytest.MonkeyPatch, where: object, name: str, code: int
+) -> None:
+    def fail(*_: object) -> None:
+        raise OSError(code, "in any words")
+
+    def attempt() -> None:
+        store.entries([key(0)])
+        store.reserve()
+        calls.append(name)
+        store.add([(key(0), result(0))])
+        store.sync()
+
+    store, calls = cache.store(), list[str]()
+    attempt()
+    with monkeypatch.context() as patch:
+        patch.setattr(where, name, fail)
+        for _ in range(3):
+            with pytest.raises(JobError) as raised:
+                attempt()
+            assert raised.value.cause_code is Cause.NO_ROOM
+    assert len(calls) <= 2 or name == "sync"  # one has found the fault; an unsynced result can be read
 
 
 def test_many_runs_leave_few_tables_and_rewrite_each_byte_few_times() -> None:

@@ -11,6 +11,7 @@ from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
 from mapreduce.engines.ring.replicas.disks import IS_FULL
 from mapreduce.engines.ring.replicas.eligibility import HAS_META
 from mapreduce.engines.ring.replicas.placement import FAILING, FULL
+from mapreduce.errors import Cause
 from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan, plan_with, step
 
@@ -19,6 +20,8 @@ GPU = (HAS_META, "gpu=1")
 NEEDS_GPU = plan_with(plan(), step("main", 3, partitions=1, needs={"gpu": 1}))
 INPUT_REFUSED = Failure(kind=INPUT_GONE, message=f"x cannot be fetched: {NO_ROOM}")
 WRITE_REFUSED = blame_disk(Failure(kind=FailureKind.ENVIRONMENT_FAILED, message="No space left on device"))
+
+CACHE_REFUSED = Failure(kind="JobError", message="in any words", stated_cause=Cause.NO_ROOM)
 
 
 def swarm_whose_only_gpu_is_on_a_full_peer() -> FakeSwarm:
@@ -85,7 +88,7 @@ def test_a_task_that_only_a_full_peer_may_run_waits_for_room_and_says_so() -> No
     assert swarm.commit().totals.failed_attempts == 0
 
 
-@pytest.mark.parametrize("failure", [INPUT_REFUSED, WRITE_REFUSED])
+@pytest.mark.parametrize("failure", [INPUT_REFUSED, WRITE_REFUSED, CACHE_REFUSED])
 def test_lack_of_room_costs_no_attempt_even_before_the_mark_arrives(failure: Failure) -> None:
     swarm = FakeSwarm(3)
     swarm.outcome = lambda order, peer: failure if peer == node(2) else output_of(order)
@@ -93,7 +96,7 @@ def test_lack_of_room_costs_no_attempt_even_before_the_mark_arrives(failure: Fai
     assert swarm.commit().totals.failed_attempts == 0
 
 
-@pytest.mark.parametrize("failure", [INPUT_REFUSED, WRITE_REFUSED])
+@pytest.mark.parametrize("failure", [INPUT_REFUSED, WRITE_REFUSED, CACHE_REFUSED])
 def test_a_task_that_fits_on_no_disk_fails_with_that_reason(failure: Failure) -> None:
     swarm = FakeSwarm(3)
     swarm.outcome = lambda _order, _peer: failure
@@ -101,7 +104,18 @@ def test_a_task_that_fits_on_no_disk_fails_with_that_reason(failure: Failure) ->
     swarm.run_for(150.0)
     record = swarm.record()
     assert record.status is JobStatus.FAILED
-    assert NO_ROOM in str(record.failure)
+    assert failure.message[-12:] in str(record.failure)
+
+
+@pytest.mark.parametrize("failure", [WRITE_REFUSED, CACHE_REFUSED])
+def test_a_task_returns_to_the_only_peer_with_room_although_it_has_failed_there(failure: Failure) -> None:
+    swarm = FakeSwarm(2, slots=1)
+    flaky = [Failure(kind=FailureKind.USER_CODE, message="once")]
+    swarm.outcome = lambda order, peer: (
+        failure if peer == node(1) else (flaky and flaky.pop()) or output_of(order)
+    )
+    swarm.submit(plan(tasks=1, max_attempts=2))
+    assert swarm.commit().totals.failed_attempts == 1
 
 
 def test_another_error_on_a_full_peer_is_not_blamed_on_its_disk() -> None:
