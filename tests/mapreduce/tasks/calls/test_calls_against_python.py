@@ -8,7 +8,7 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.tasks import function_state
-from mapreduce.tasks.calls import decisions, rate_limits, statuses
+from mapreduce.tasks.calls import rate_limits, retry_rule, statuses
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from tests.mapreduce.tasks.calls import call_programs
 from tests.mapreduce.tasks.calls.call_programs import CALL_S, Program, shorten_waits
@@ -83,7 +83,7 @@ def inline(scene, tmp_path, monkeypatch):
     monkeypatch.setattr(call_programs, "work", lambda: scene.call(0, CALL_S))
     monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: False)
     monkeypatch.setattr(statuses, "SHORTEST_WAIT_S", 1e-4)  # a window waits by the real clock
-    monkeypatch.setattr(decisions, "FIRST_PAUSE_S", 1e-4)
+    monkeypatch.setattr(retry_rule, "FIRST_PAUSE_S", 1e-4)
 
     def run(seed):
         if seed % 3:
@@ -103,13 +103,15 @@ def test_errors_and_refusals_repeat_only_their_own_calls(seed, inline):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800)))
+@pytest.mark.parametrize(
+    "seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800), found_bugs=[412])
+)
 def test_so_they_do_in_many_programs(seed, inline):
     inline(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 150)))
+@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 150), found_bugs=[143]))
 def test_crashes_hangs_and_state_leave_the_rows_of_a_plain_loop(seed, tmp_path, monkeypatch):
     monkeypatch.setenv(FORCE_VARIABLE, str(seed))  # so every function counts as slow
     program = Program.drawn(seed, has_workers=True)
