@@ -11,11 +11,11 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from itertools import combinations
 from math import inf
+from typing import Any
 
 from mapreduce.engines.protocol.messages import Phase
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.worker.held import Held
-from mapreduce.engines.ring.worker.worker_job import WorkerJob
 from tools.simulation.peers.machines import Machine
 from tools.simulation.peers.network import Network
 
@@ -35,9 +35,13 @@ class Overlaps:
 
     def problems(self, machines: Iterable[Machine], now: float) -> list[str]:
         """Return what has been wrong for too long on a whole ring."""
-        up = [one for one in machines if one.is_up and one.engine is not None and one.process is not None]
+        up = [one for one in machines if one.is_up and one.engine is not None]
         network, faults = self._network, self._network.faults
-        if network.blocked or network.slow or any(one.process.paused_until > now for one in up):
+        if (
+            network.blocked
+            or network.slow
+            or any(one.process and one.process.paused_until > now for one in up)
+        ):
             self._apart_at = now
         is_lossy = faults.lost or faults.delayed or any(one.disk.sync_s for one in up)
         self._found_at = {text: self._found_at.get(text, now) for text in _doubled(up)}
@@ -46,7 +50,7 @@ class Overlaps:
 
 
 def _doubled(machines: Iterable[Machine]) -> Iterator[str]:
-    workers: dict[str, list[WorkerJob]] = defaultdict(list)
+    workers: dict[str, list[Any]] = defaultdict(list)
     for machine in machines:
         for name, job in machine.engine.parts.worker._jobs.items():
             if job.attempts.running and not job.is_carrier:
@@ -62,18 +66,18 @@ def _doubled(machines: Iterable[Machine]) -> Iterator[str]:
                     yield f"job {name[:12]} runs attempts {one.attempt} and {other.attempt} of one task"
 
 
-def _running(job: WorkerJob) -> list[Held]:
+def _running(job: Any) -> list[Held]:
     return [held for held in job.attempts.by_number.values() if held.phase is Phase.RUNNING]
 
 
-def _limit(job: WorkerJob) -> int:
+def _limit(job: Any) -> int:
     stage = job._graph[job._stage.index]
     step = job.plan.steps[stage.step]
     limit: int = step.reduce_concurrency if stage.kind is StageKind.REDUCE else step.map_concurrency
     return limit
 
 
-def _has_backups(job: WorkerJob) -> bool:
+def _has_backups(job: Any) -> bool:
     return bool(job.plan.steps[job._graph[job._stage.index].step].backups)
 
 

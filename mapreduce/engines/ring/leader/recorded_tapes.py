@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from mapreduce.bitmaps import bits_of, numbers_in
 from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.engines.protocol.record import Tape, changed_tapes
+from mapreduce.fragments import TapeExtent
 from membership.view import NodeId
 
 __all__ = ["RecordedTapes"]
@@ -84,6 +85,10 @@ class RecordedTapes:
             numbers.update(self._divisions.beginning_in(new.task, new.rows.extent))
             numbers.update(self._by_maker.get(new.maker, ()))
         return list(map(self.at, sorted(numbers)))
+
+    def beginning_in(self, task: int, start: int, stop: int) -> list[Tape]:
+        """Return a task's tapes whose first row is in this range."""
+        return list(map(self.at, self._divisions.beginning_in(task, TapeExtent(start, stop - 1))))
 
     def bytes_at(self, node: NodeId, numbers: int) -> int:
         """Return the size of a node's tapes, given the bitmap of their numbers."""

@@ -150,7 +150,7 @@ class StageRun:
             has_backups=has_backups,
             pool=self.pool,
             permits=permits,
-            divisions=self.fragments.divisions,
+            recorded=self.fragments.recorded,
             running=self.running,
         )
         self._plan = plan

@@ -7,7 +7,7 @@ The leader adopts them all, and then *dismisses* some. Only attempts that hold a
 an adopted attempt                                     dismissed is
 =====================================================  ======================================================
 shares rows with others, and the step has no backups   it or they, whichever is behind
-is a fragment whose next rows are on a tape, likewise  it
+is a fragment that would repeat another's tape, likewise it
 exceeds the step's limit                               the same, even with backups; then the latest to begin
 =====================================================  ======================================================
 
@@ -29,9 +29,10 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from mapreduce.engines.protocol.divisions import Divisions
+from mapreduce.engines.protocol.record import Tape
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, Phase, TaskPool
 from mapreduce.engines.ring.leader.permits import Permits
+from mapreduce.engines.ring.leader.recorded_tapes import RecordedTapes
 from mapreduce.engines.ring.leader.running_attempts import RunningAttempts
 
 __all__ = ["SurplusAttempts"]
@@ -48,7 +49,7 @@ class SurplusAttempts:
     has_backups: bool
     pool: TaskPool
     permits: Permits
-    divisions: Divisions
+    recorded: RecordedTapes
     running: RunningAttempts
     dismissed: set[int] = field(default_factory=set)
 
@@ -76,26 +77,39 @@ class SurplusAttempts:
         return oldest_first[self.permits.limit :]
 
     def _losers(self, adopted: GrantedAttempt) -> list[GrantedAttempt]:
+        if any(
+            tape.maker != adopted.number and tape.rows.stop > self._row(adopted)
+            for tape in self._tapes(adopted)
+        ):
+            return [adopted]
         others = (one for one in self.pool.of_task(adopted.task) if one is not adopted)
         rivals = [one for one in others if self._computes(one) and _share_rows(one, adopted)]
-        rows = self._rows(adopted)
-        if (fragment := adopted.fragment) is not None:
-            gap = self.divisions.gap_of(adopted.task, fragment)
-            assert gap is not None, "or it would not have been adopted"
-            rows -= max(0, gap.start - fragment.start)
-            if rows < 0 or gap.stop < fragment.stop:
-                return [adopted]
-        if not rivals or (rows, self._age(adopted)) > (
-            sum(map(self._rows, rivals)),
-            max(map(self._age, rivals)),
-        ):
-            return rivals
-        return [adopted]
+        if not rivals:
+            return []
+        theirs = sum(map(self._lead, rivals)), max(map(self._age, rivals))
+        return rivals if (self._lead(adopted), self._age(adopted)) > theirs else [adopted]
 
-    def _rows(self, attempt: GrantedAttempt) -> int:
-        """Return how many rows an attempt has reached. A task's own counts those that it replays."""
+    def _tapes(self, attempt: GrantedAttempt) -> list[Tape]:
+        """Return those among a fragment's rows."""
+        if attempt.fragment is None:
+            return []
+        return self.recorded.beginning_in(attempt.task, attempt.fragment.start, attempt.fragment.stop)
+
+    def _row(self, attempt: GrantedAttempt) -> int:
+        """Return the row that an attempt has reached. Its figures may be older than its latest save."""
         records = self.running.live(attempt.worker, attempt.number).records
-        return max(records, attempt.first_row) if attempt.fragment is None else records
+        if attempt.fragment is None:  # it counts the rows that it replays
+            return max(records, attempt.first_row)
+        saved = (tape.rows.stop for tape in self._tapes(attempt) if tape.maker == attempt.number)
+        return max([attempt.fragment.start + records, *saved])
+
+    def _lead(self, attempt: GrantedAttempt) -> int:
+        """Return the rows that speak for an attempt. Those of a fragment count only if no tape has them."""
+        row = self._row(attempt)
+        if attempt.fragment is None:
+            return row
+        taped = (tape.rows.stop for tape in self._tapes(attempt) if tape.rows.stop <= row)
+        return row - max(taped, default=attempt.fragment.start)
 
     def _age(self, attempt: GrantedAttempt) -> tuple[bool, float]:
         return attempt.phase is Phase.RUNNING, self.running.live(attempt.worker, attempt.number).running_s

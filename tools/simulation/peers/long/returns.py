@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pickle
 from dataclasses import replace
+from typing import Any
 
 from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.tasks.division import saving
@@ -44,7 +45,12 @@ def returns(ring: Ring, users: Users) -> None:
         with Swarm(addresses, token=TOKEN) as swarm:
             code = replace(task.code, job=pickle.dumps(job))
             params = {"run": "0", "row_s": random.choice((0.5, 1.5))}
-            settings = {"code": code, "partitions": task.partitions, "params": params, "out_format": "text"}
+            settings: dict[str, Any] = {
+                "code": code,
+                "partitions": task.partitions,
+                "params": params,
+                "out_format": "text",
+            }
             ids.append(swarm.submit(job, task.inputs, on_message=world.note, **settings).id)
         return ids[0]
 
@@ -77,6 +83,6 @@ def _be_away(ring: Ring, machine: Machine, seconds: float) -> None:
         ring.mend()
         return
     ring.world.count(Fault.PAUSE, f"{machine.name} for {seconds:.1f} s")
-    for process in (machine.process, *machine.children):
+    for process in filter(None, (machine.process, *machine.children)):
         ring.world.kernel.pause(process, seconds)
     ring.wait(seconds)

@@ -10,12 +10,14 @@ import pytest
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.divisions import Divisions
+from mapreduce.engines.protocol.record import Tape, TapeRows
 from mapreduce.engines.protocol.task_pool import Phase, TaskPool
 from mapreduce.engines.ring.leader.permits import Permits
+from mapreduce.engines.ring.leader.recorded_tapes import RecordedTapes
 from mapreduce.engines.ring.leader.running_attempts import RunningAttempts
 from mapreduce.engines.ring.leader.surplus_attempts import SurplusAttempts
 from mapreduce.engines.ring.leader.workers import PeerStates
-from mapreduce.fragments import Fragment, TapeExtent
+from mapreduce.fragments import Fragment
 from mapreduce.reports.traces.live import Live
 from membership.view import NodeId
 from tests.mapreduce.dividing_swarm import JOB
@@ -148,29 +150,38 @@ def test_an_attempt_that_has_ended_meanwhile_wins() -> None:
 
 
 class Stage:
-    """Three tasks, whose attempts are numbered as they are added. Task 0 has stored 100 rows."""
+    """Three tasks, whose attempts are numbered as they are added. Task 0 has the `tapes`: start, stop and maker."""
 
     def __init__(
-        self, limit: int = 0, tapes: Sequence[tuple[int, int]] = (), *, has_backups: bool = False
+        self, limit: int = 0, tapes: Sequence[tuple[int, int, int]] = (), *, has_backups: bool = False
     ) -> None:
         self.pool = TaskPool([node(0)] * 3)
         self.running = RunningAttempts()
         self.permits = Permits(plan_with(plan(), step("main", 3, map_concurrency=1)), PeerStates(), 5.0)
         self.permits.limit = limit
-        divisions = Divisions(self.pool)
-        for number, tape in enumerate([(0, 0, 100), *tapes]):
-            divisions.add(0, number, TapeExtent(*tape))
-        divisions.review(0)
+        recorded = RecordedTapes(Divisions(self.pool))
+        recorded.follow(
+            tuple(
+                Tape(
+                    task=0,
+                    attempt=100 + start,
+                    size_bytes=1,
+                    rows=TapeRows(start, stop, 0, 1, 1.0, False),
+                    saved_by=by,
+                )
+                for start, stop, by in tapes
+            )
+        )
         self.surplus = SurplusAttempts(
             has_backups=has_backups,
             pool=self.pool,
             permits=self.permits,
-            divisions=divisions,
+            recorded=recorded,
             running=self.running,
         )
 
     def add(self, task: int, rows: Sequence[int] = (), phase: Phase = Phase.RUNNING, **figures: Any) -> int:
-        number = len(self.pool.attempts)
+        number = len(self.pool.attempts) + 1
         self.pool.grant(task, number, node(number), 0, 0.0, Fragment(*rows) if rows else None)
         self.pool.attempts[number].phase = phase
         self.permits.granted(node(number), number, 0, 0.0)
@@ -182,7 +193,7 @@ class Stage:
         return [one.number for one in self.surplus.dismiss([self.pool.attempts[one] for one in adopted])]
 
 
-@pytest.mark.parametrize(("records", "dismissed"), [(19, [3]), (21, [0, 1])])
+@pytest.mark.parametrize(("records", "dismissed"), [(19, [4]), (21, [1, 2])])
 def test_a_fragment_is_compared_with_all_that_share_its_rows(records: int, dismissed: list[int]) -> None:
     stage = Stage()
     for rows in (10, 30), (30, 60), (60, 70):
@@ -191,26 +202,41 @@ def test_a_fragment_is_compared_with_all_that_share_its_rows(records: int, dismi
 
 
 @pytest.mark.parametrize(
-    ("tape", "records", "goes_on"), [((10, 30), 19, False), ((10, 30), 20, True), ((50, 70), 20, False)]
+    ("tape", "records", "goes_on"),
+    [
+        ((10, 30, 9), 19, False),
+        ((10, 30, 9), 20, True),
+        ((50, 70, 9), 20, False),
+        ((60, 70, 9), 0, True),
+        ((10, 30, 1), 0, True),
+    ],
 )
-def test_a_fragment_ends_if_it_would_repeat_a_tape(
-    tape: tuple[int, int], records: int, *, goes_on: bool
+def test_a_fragment_ends_if_it_would_repeat_anothers_tape(
+    tape: tuple[int, int, int], records: int, *, goes_on: bool
 ) -> None:
     stage = Stage(tapes=[tape])
-    assert stage.dismissed_for(stage.add(0, (10, 60), records=records)) == ([] if goes_on else [0])
+    assert stage.dismissed_for(stage.add(0, (10, 60), records=records)) == ([] if goes_on else [1])
+
+
+@pytest.mark.parametrize(("records", "dismissed"), [(29, [1]), (31, [2])])
+def test_the_saved_rows_of_a_fragment_are_no_lead(records: int, dismissed: list[int]) -> None:
+    stage = Stage(tapes=[(10, 30, 1)])
+    returning = stage.add(0, (10, 60), records=records)
+    stage.add(0, (30, 60), records=10)
+    assert stage.dismissed_for(returning) == dismissed
 
 
 def test_an_attempt_that_is_still_replaying_counts_the_rows_of_its_tapes() -> None:
     stage = Stage()
     stage.pool.attempts[stage.add(1, records=5)].first_row = 50
-    assert stage.dismissed_for(stage.add(1, records=40)) == [1]
+    assert stage.dismissed_for(stage.add(1, records=40)) == [2]
 
 
 @pytest.mark.parametrize("phase", [Phase.PUSHING, Phase.FINISHED])
 def test_an_attempt_that_computes_no_more_is_no_rival(phase: Phase) -> None:
     stage = Stage(limit=1)
     stage.add(1, records=5)
-    assert stage.dismissed_for(stage.add(1, phase=phase, records=9), 0) == []
+    assert stage.dismissed_for(stage.add(1, phase=phase, records=9), 1) == []
 
 
 def test_beyond_the_limit_those_end_that_have_begun_last() -> None:
@@ -218,14 +244,14 @@ def test_beyond_the_limit_those_end_that_have_begun_last() -> None:
     stage.add(1, running_s=1.0)
     stage.add(0, (0, 10), phase=Phase.QUEUED)
     stage.add(0, (10, 20), running_s=5.0)
-    assert stage.dismissed_for(stage.add(2, running_s=9.0)) == [0, 1]
+    assert stage.dismissed_for(stage.add(2, running_s=9.0)) == [1, 2]
 
 
 def test_beyond_the_limit_a_backup_ends_before_any_other() -> None:
     stage = Stage(limit=2, has_backups=True)
     stage.add(1, running_s=1.0)
     stage.add(2, running_s=5.0)
-    assert stage.dismissed_for(stage.add(2, running_s=9.0)) == [1]
+    assert stage.dismissed_for(stage.add(2, running_s=9.0)) == [2]
 
 
 def test_an_attempt_whose_tape_awaits_its_commit_takes_no_permit() -> None:
