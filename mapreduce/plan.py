@@ -44,7 +44,6 @@ FAILED_CALLS_COUNTER = "ringreduce: calls failed"
 # A task that gives a failure as a row adds to this one, so that the next run tries again.
 UNKEPT = "ringreduce: not to be reused"
 SCRIPT_EXIT_COUNTER = "ringreduce: exit code of the script"
-SCRIPT_FAILED = "SCRIPT_FAILED"  # what people see as the state of a committed launch with that counter
 LAUNCH_KEEP = "launch-"  # begins the names under which its actions are kept
 LAUNCH_VARIABLE = "RINGREDUCE_LAUNCHED_AS"
 LAUNCH_ACTIONS_VARIABLE = "RINGREDUCE_LAUNCH_ACTIONS"  # counts them; the environment outlives `os.execv`

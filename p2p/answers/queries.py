@@ -109,22 +109,25 @@ class Gatherings(JobPart):
 
 @dataclass(frozen=True, slots=True)
 class JobList:
-    """Lists jobs for clients and for other peers."""
+    """Lists jobs for clients and for other peers. `unseen_failures` lists those of the history, by prefix."""
 
     context: Context
     knowledge: JobKnowledge
     gatherings: Gatherings
+    unseen_failures: Callable[[str], list[q.JobRow]]
 
     def ask(self, ask: q.AskJobs, connection: Connection, now: float) -> None:
         """A client asks which jobs there are."""
         done = partial(self._answer, ask, connection)
-        self.gatherings.ask(self.context.member_ids(), iq.FindJobs(number=0, prefix=ask.prefix), done, now)
+        find = iq.FindJobs(number=0, prefix=ask.prefix, with_expired=ask.with_expired)
+        self.gatherings.ask(self.context.member_ids(), find, done, now)
 
     def tell_peer(self, find: iq.FindJobs, sender: NodeId) -> None:
         """A peer asks which records this one keeps."""
-        self.context.send(
-            sender, iq.JobsFound(number=find.number, jobs=tuple(self.knowledge.rows(find.prefix)))
-        )
+        rows = self.knowledge.rows(find.prefix)
+        if find.with_expired:
+            rows += self.unseen_failures(find.prefix)[: MAX_ROWS - len(rows)]
+        self.context.send(sender, iq.JobsFound(number=find.number, jobs=tuple(rows)))
 
     def _answer(self, ask: q.AskJobs, connection: Connection, gathering: Gathering, now: float) -> None:
         best: dict[str, q.JobRow] = {}
@@ -139,9 +142,9 @@ class JobList:
         self.context.answer(connection, q.JobsAre(number=ask.number, jobs=rows, silent=silent))
 
 
-def _rank(row: q.JobRow) -> tuple[bool, bool, float, int, float]:
+def _rank(row: q.JobRow) -> tuple[bool, bool, bool, float, int, float]:
     """An authoritative row wins, otherwise the one with more progress."""
-    return row.is_fresh, row.state.is_final, row.ended_at_s, row.done, row.born_at_s
+    return not row.is_expired, row.is_fresh, row.state.is_final, row.ended_at_s, row.done, row.born_at_s
 
 
 @dataclass(frozen=True, slots=True)

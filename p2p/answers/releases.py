@@ -64,7 +64,7 @@ class JobReleases(JobPart):
     _outputs: ResultOutputs
 
     def __post_init__(self) -> None:
-        self.on_released: Callable[[Released, float], None] = lambda _message, _now: None
+        self.listeners: list[Callable[[Released, float], None]] = []
         self._dropped: list[str] = []  # not announced yet
         self._applied = Recent[str, tuple[Released, float]](MAX_GONE)  # with the former expiry, in ring time
         waived = filter(self._lifetimes.leases.is_waived, self._store.jobs)
@@ -91,7 +91,8 @@ class JobReleases(JobPart):
         """Apply a release."""
         job = message.job
         plan = self._table.plan(job)
-        self.on_released(message, now)
+        for listener in self.listeners:
+            listener(message, now)
         if message.stays:
             return
         if plan is None or (StageGraph(plan).kept_stages and not message.is_forced):

@@ -84,7 +84,7 @@ def _job_ids(ctx: click.Context, incomplete: str) -> list[CompletionItem]:
     where = Where.of(ctx.params | {"peer": ctx.params.get("peer") or DEFAULT_ADDRESS}, PEER_TIMEOUT_S)
     try:
         with where.client() as client:
-            jobs = client.jobs().jobs
+            jobs = client.jobs(with_expired=True).jobs
     except Exception:  # no keys or no peer: an error message would garble the line being typed
         return []
     return [CompletionItem(row.job, help=plain(row.name)) for row in jobs if row.job.startswith(incomplete)]

@@ -85,7 +85,7 @@ def _print_jobs(jobs: Sequence[tuple[JobRow, int]]) -> None:
     from p2p.client.jobs import ID_CHARS
 
     rows = [
-        {"job": row.job[:ID_CHARS], "size": size_text(size_bytes), "state": row.state, "name": row.name}
+        {"job": row.job[:ID_CHARS], "size": size_text(size_bytes), "state": row.shown_state, "name": row.name}
         for row, size_bytes in jobs
     ]
     if rows:

@@ -35,11 +35,11 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
     A peer is not ready while it drains, while its disk fails, while it is cut off from its ring, and
     while it is left out because of a closed data port. A key of any role is enough.
 
-    Warnings name absent peers, a missing majority, unreadable files and a lack of room, each with its remedy.
+    Warnings name full, failing and absent peers, a missing majority and unreadable files, with remedies.
     They do not change the exit code.
     """
     from p2p.client.host_names import missing_text
-    from p2p.client.shortfall import ring_warnings, shortfall_fields
+    from p2p.client.shortfall import ring_warnings, room_warnings, shortfall_fields
     from p2p.client.space import shortage, space_of, what_to_free
     from p2p.errors import NoPeerReached
 
@@ -69,9 +69,9 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
         click.echo(plain(named(f"not ready: peer {answer.me}: {'; '.join(problems)}")))
     else:
         click.echo(plain(named(f"ok: peer {answer.me}, {peers} in the ring")))
-    if format != "json":
-        for line in warnings:
-            click.echo(plain(named(f"warning: {line}")), err=True)
+    marked = [] if live else room_warnings(answer.members)
+    for line in marked if format == "json" else marked + warnings:
+        click.echo(plain(named(f"warning: {line}")), err=True)
     return NoPeerReached.exit_code if problems else 0
 
 

@@ -36,7 +36,8 @@ PARTS_LIMIT_S = 60.0
 MEMBERS_EVERY_S = 2.0
 _WHY_UNKNOWN = (
     "its --ttl may have expired, its peers lost, or its result dropped after a script received it "
-    "(RINGREDUCE_KEEP_RESULTS=1 prevents that); 'ringreduce history' says if it was deleted for lack of room"
+    "(RINGREDUCE_KEEP_RESULTS=1 prevents that); "
+    "'ringreduce history' says how it ended, and if it was deleted for lack of room"
 )
 
 
@@ -58,9 +59,9 @@ class JobClient(LogClient):
         self._missed = news[-1:] or self._missed
         return messages
 
-    def jobs(self, prefix: str = "") -> q.JobsAre:
-        """Return the jobs that the ring knows, youngest first."""
-        return self.ask(q.AskJobs(number=0, prefix=prefix), q.JobsAre)
+    def jobs(self, prefix: str = "", *, with_expired: bool = False) -> q.JobsAre:
+        """Return the jobs that the ring knows, youngest first; see `AskJobs`."""
+        return self.ask(q.AskJobs(number=0, prefix=prefix, with_expired=with_expired), q.JobsAre)
 
     def find(self, prefix: str) -> str:
         """Return the full id of a job.

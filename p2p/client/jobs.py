@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass
 from functools import cached_property
 from math import inf
@@ -22,6 +22,7 @@ from mapreduce.errors import JobError, error_named
 from mapreduce.packing.specs.spec import RingOutput, TaskFolder
 from mapreduce.records.columns.layouts import without_layouts
 from mapreduce.reports.report.job_report import job_report
+from mapreduce.reports.traces.shown_state import FAILURES
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import differences
@@ -402,9 +403,12 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         return {**report, "inputs_left_out": self._left_out} if self._left_out else report
 
     def _take(self, view: q.JobView) -> None:
-        self._view = view
+        before, self._view = self._view, view
         if not view.state.is_final:
             return
+        if view.shown_state in FAILURES and (before is None or not before.state.is_final):
+            with suppress(PeerError):  # then it stays listed
+                self.client.release(view.job, is_spare=True, stays=True)
         if self._began_at is not None and self._took_s is None:
             self._took_s = time.monotonic() - self._began_at
             differences.tell(view.notices, time.time() - self._took_s)

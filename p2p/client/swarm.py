@@ -372,7 +372,7 @@ class Swarm(Ring):
     def jobs(self) -> list[q.JobRow]:
         """Return the jobs that the ring knows, newest first."""
         with self.client() as client:
-            return list(client.jobs().jobs)
+            return list(client.jobs(with_expired=True).jobs)
 
     def as_engine(self, wrapper: RunsJobs | None = None) -> Engine:
         """Return what `Job.run` and sessions use when they get this ring as `on=`."""

@@ -150,19 +150,20 @@ class TraceClient(JobClient):
                 held[member.id] = attempts.union(page.attempts)
         return with_holders(trace, held, (one.id for one in members if one.id not in held))
 
-    def history(self, prefix: str = "") -> list[JobSummary]:
-        """Return the finished jobs whose ids begin so, newest first."""
+    def history(self, prefix: str = "", since_s: float = -inf) -> list[JobSummary]:
+        """Return the jobs whose ids begin so, and that have ended since then; newest first."""
         found: dict[str, JobSummary] = {}
         page: t.HistoryIs | None
         for member, page in self._ask_all(lambda _: t.AskHistory(number=0, prefix=prefix), t.HistoryIs):
             while page is not None:
-                for packed in page.jobs:
-                    summary = msgspec.msgpack.decode(packed, type=JobSummary)
+                listed = [msgspec.msgpack.decode(packed, type=JobSummary) for packed in page.jobs]
+                recent = [one for one in listed if (one.ended_at_s or inf) >= since_s]
+                for summary in recent:
                     known = found.get(summary.job_id)
                     if known is None or not known.is_evicted:  # an absent peer misses an eviction
                         found[summary.job_id] = summary
                 more = t.AskHistory(number=0, prefix=prefix, cursor=page.cursor)
-                page = self._ask_more(member, more, t.HistoryIs) if page.cursor else None
+                page = self._ask_more(member, more, t.HistoryIs) if page.cursor and recent == listed else None
         return sorted(found.values(), key=lambda one: (-(one.ended_at_s or 0.0), one.job_id))
 
     def log_lines(self, job: str, cursor: LogCursor | None = None) -> list[LogLine]:

@@ -5,8 +5,9 @@ from __future__ import annotations
 import contextlib
 import json
 import re
+import time
 from collections import defaultdict, deque
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from functools import cached_property, lru_cache
 from typing import Any
 
@@ -18,14 +19,15 @@ from mapreduce.reports.report.page import report_html
 from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.joining import with_sessions
 from mapreduce.reports.traces.session_names import session_job_in
-from mapreduce.reports.traces.trace import JobTrace, LogLine
+from mapreduce.reports.traces.shown_state import FAILURES
+from mapreduce.reports.traces.trace import JobSummary, JobTrace, LogLine
 from mapreduce.system.peer_names import name_of, named
 from membership.features import release_of
 from membership.ring import Ring
 from membership.ring_types import CIRCLE
 from membership.view import Member, View
 from p2p.client.job_client import JobUnknown
-from p2p.client.shortfall import job_warnings, ring_warnings
+from p2p.client.shortfall import job_warnings, ring_warnings, room_warnings
 from p2p.client.traces import LogCursor, TraceClient
 from p2p.dashboard.observer import Observer, ObservingClient
 from p2p.errors import PeerError
@@ -36,13 +38,14 @@ from p2p.metrics.families import MARKS, SPACE_COUNTERS, Samples
 __all__ = ["JOB_ID", "JSON_TOPIC", "Topic"]
 
 JOB_ID = re.compile(r"[0-9a-f]{1,32}")
-JSON_TOPIC = re.compile(rf"ring|peers|jobs|files|history|(trace|status|logs)/{JOB_ID.pattern}")
+JSON_TOPIC = re.compile(rf"ring|peers|jobs|files|history|failures|(trace|status|logs)/{JOB_ID.pattern}")
 
 LIVE_S = 0.25  # topics that show a takeover
 OFTEN_S = 1.0
 SELDOM_S = 2.0
 FINISHED_S = 5.0
 PAUSE_PER_PEER_S = 0.01  # the least pause of topics whose cost grows with the ring
+DAY_S = 86_400.0
 RING_SECTORS = 1_440
 PEER_FIGURES = ("running_tasks", "cpu_permille", "memory_bytes", "memory_free_bytes", "disk_free_bytes")
 MAX_FILES = 10_000
@@ -65,7 +68,8 @@ class Topic:
         """See `TopicReader.read`."""
         read, pause_s = {
             "ring": (self._ring, LIVE_S),
-            "jobs": (lambda: _session_rows(self._client.jobs().jobs), LIVE_S),
+            "jobs": (self._jobs, LIVE_S),
+            "failures": (self._failures, FINISHED_S),
             "status": (self._status, LIVE_S),
             "trace": (lambda: page_data(self._trace()), OFTEN_S),
             "logs": (self._logs, SELDOM_S),
@@ -103,7 +107,7 @@ class Topic:
             "cluster": answer.cluster,
             "seen_by": answer.me,
             "address": self._client.addresses[0],
-            "warnings": list(map(named, ring_warnings(answer))),
+            "warnings": list(map(named, room_warnings(answer.members) + ring_warnings(answer))),
             "members": [row | {"name": name_of(row["id"])} for row in _member_rows(answer.members)],
         }
 
@@ -136,9 +140,19 @@ class Topic:
 
     # ---- jobs ----------------------------------------------------------------------------------------------
 
+    def _jobs(self) -> object:
+        return _with_shown_states(_session_rows(self._client.jobs(with_expired=True).jobs))
+
+    def _failures(self) -> object:
+        ended = with_sessions(self._traces.history(since_s=time.time() - DAY_S))
+        failed = sorted(
+            (job for job in ended if job.shown_state in FAILURES), key=lambda job: job.ended_at_s or 0.0
+        )
+        return _with_shown_states(reversed(failed))
+
     def _history(self) -> object:
         summaries = [*self._traces.history(), *local_history.running(), *local_history.summaries()]
-        return sorted(with_sessions(summaries), key=lambda summary: -summary.started_at_s)
+        return _with_shown_states(sorted(with_sessions(summaries), key=lambda summary: -summary.started_at_s))
 
     def _trace(self) -> JobTrace:
         trace = local_history.find(self._job) or self._traces.trace(self._job)
@@ -182,6 +196,10 @@ class Topic:
         for peer in self._ask_each(ring.members):
             samples.add_peer(peer)
         return samples.text()
+
+
+def _with_shown_states(jobs: Iterable[JobRow | JobSummary]) -> list[dict[str, Any]]:
+    return [asdict(job) | {"shown_state": job.shown_state} for job in jobs]
 
 
 def _session_rows(youngest_first: Sequence[JobRow]) -> list[JobRow]:

@@ -83,10 +83,11 @@ class NotHeld(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class FindJobs(Struct, frozen=True, kw_only=True, array_like=True):
-    """Ask for the jobs that a peer keeps whose ids have a prefix."""
+    """Ask for the jobs that a peer keeps whose ids have a prefix; see `AskJobs`."""
 
     number: UInt
     prefix: Hex
+    with_expired: bool = False
 
 
 class JobsFound(Struct, frozen=True, kw_only=True, array_like=True):

@@ -31,6 +31,8 @@ from mapreduce.engines.protocol.outcome import EventRecord, Failure, JobStatus, 
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.bounds import Counters, Hex, LongText, Measures, OutputDigest
 from mapreduce.packing.specs.spec import TaskFolder
+from mapreduce.plan import SCRIPT_EXIT_COUNTER
+from mapreduce.reports.traces.shown_state import shown_state
 from membership.bounds import Few, Finite, Many, MaybeNode, Text, UInt
 from membership.consensus.acceptor_id import AcceptorId
 from p2p.bounds import MAX_PATH_BYTES, Addresses, AnyStage, BlockBits, Chunk, CountOrNone, FileId, Paths
@@ -176,9 +178,18 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     stage_share: tuple[UInt, Finite] | None = None
     replicas: UInt = 0
 
+    @property
+    def shown_state(self) -> str:
+        """Its `state`, or "SCRIPT_FAILED", "QUEUED" or "QUORUM_LOST"."""
+        has_failed = SCRIPT_EXIT_COUNTER in self.counters
+        return shown_state(self.state, has_failed_script=has_failed, condition=self.condition)
+
 
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
-    """A line of the list of jobs; `age_s` and `condition` as in `JobView`."""
+    """A line of the list of jobs; `age_s` and `condition` as in `JobView`.
+
+    A job that `is_expired` has failed unseen, and only the history has it (`p2p.traces.history`).
+    """
 
     job: Hex
     name: Text
@@ -195,6 +206,12 @@ class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
     has_failed_script: bool = False
     is_carrier: bool = False
     may_reuse: bool = False
+    is_expired: bool = False
+
+    @property
+    def shown_state(self) -> str:
+        """Its `state`, or "SCRIPT_FAILED", "QUEUED" or "QUORUM_LOST"."""
+        return shown_state(self.state, has_failed_script=self.has_failed_script, condition=self.condition)
 
 
 class PartRange(Struct, frozen=True, kw_only=True, array_like=True):
@@ -306,10 +323,11 @@ class Submitted(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class AskJobs(Struct, frozen=True, kw_only=True, array_like=True):
-    """Ask for the jobs whose ids have a prefix."""
+    """Ask for the jobs whose ids have a prefix; `with_expired`, also for failures that nobody has seen."""
 
     number: UInt
     prefix: Hex = ""
+    with_expired: bool = False
 
 
 class JobsAre(Struct, frozen=True, kw_only=True, array_like=True):

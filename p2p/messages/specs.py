@@ -87,4 +87,5 @@ def _without_locations(spec: JobSpec) -> JobSpec:
         unfit=(),
         awaits_reader=False,
         cache_versions=(),
+        lists_failure=False,
     )

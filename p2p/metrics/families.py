@@ -15,6 +15,7 @@ from prometheus_client.metrics_core import Metric
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks
 from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+from mapreduce.reports.traces.shown_state import FAILURES
 from mapreduce.system.plain_text import plain_lines
 from membership.features import release_of
 from membership.view import Member, Status
@@ -64,7 +65,7 @@ HELP: Mapping[str, str] = {
     "peer_result_copies_total": "Copies of results made for repair or handover.",
     "peer_messages_shed_total": "Messages discarded because the work queue was full; senders repeat them.",
     "peer_unexpected_errors_total": "Internal errors; the peer's log has the tracebacks.",
-    "jobs": "Jobs that run or whose results are still kept, by state.",
+    "jobs": "Jobs that run or whose results are still kept, by state. A failed script counts as failed.",
     "jobs_waiting": "Running jobs that make no progress, by condition.",
     "last_job_end_timestamp_seconds": "When the last job ended, by state.",
     "job_tasks": "Tasks of a stage.",
@@ -146,7 +147,7 @@ class Samples:
     def add_jobs(self, jobs: Sequence[JobRow]) -> None:
         """Add the numbers of jobs."""
         for state in JobStatus:
-            ends = [job.ended_at_s for job in jobs if job.state is state]
+            ends = [job.ended_at_s for job in jobs if _counted_as(job) is state]
             self.add("jobs", len(ends), state=state.lower())
             if ends and state.is_final:
                 self.add("last_job_end_timestamp_seconds", max(ends), state=state.lower())
@@ -190,3 +191,7 @@ class Samples:
     def text(self) -> bytes:
         """Return the samples in the text exposition format."""
         return generate_latest(self)
+
+
+def _counted_as(job: JobRow) -> JobStatus:
+    return JobStatus.FAILED if job.shown_state in FAILURES else job.state

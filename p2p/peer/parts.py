@@ -342,7 +342,7 @@ class EngineParts:
             context, store, records, self.lifetimes, table, self.outputs, self.traces.note_eviction
         )
         self.results.on_check = self.releases.repeat
-        self.releases.on_released = unfetched.on_released
+        self.releases.listeners += unfetched.on_released, self.traces.on_released
         self.listings = Listings(self.me)
         kept_search = KeptSearch(self.ring_files.catalogue, store)
         self.ring_files.blocks.on_file_changed = kept_search.file_changed
@@ -363,7 +363,7 @@ class EngineParts:
             kept_search,
         ]
         self.kept = KeptQueries(context, table, store, registers, knowledge, self.lifetimes, kept_search)
-        self.job_list = JobList(context, knowledge, self.gatherings)
+        self.job_list = JobList(context, knowledge, self.gatherings, self.traces.history.unseen_failures)
         keepers = self.watches.keepers
         gatherings = self.gatherings
         reads_here = self.limits.short_circuits

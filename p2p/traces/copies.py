@@ -11,7 +11,7 @@ from __future__ import annotations
 from contextlib import suppress
 from dataclasses import dataclass, field
 
-from mapreduce.reports.traces.head import HEAD, unpack_head
+from mapreduce.reports.traces.head import HEAD, pack_head, unpack_head
 from p2p.messages.traces import Sizes, TracePiece
 
 __all__ = ["TraceCopy"]
@@ -34,6 +34,12 @@ class TraceCopy:
     def has_ended(self) -> bool:
         """Whether the job is known to be over."""
         return HEAD in self.parts
+
+    def amend(self, **fields: bool) -> None:
+        """Change the summary of a job that has ended."""
+        head = unpack_head(self.parts[HEAD])
+        head["summary"].update(fields)
+        self.parts[HEAD] = bytearray(pack_head(head))
 
     def sizes(self) -> Sizes:
         """Return what can be had from here."""

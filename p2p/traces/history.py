@@ -1,13 +1,35 @@
-"""The traces of finished jobs in a peer's data directory.  A failing disk costs only history."""
+"""The traces of finished jobs in a peer's data directory.  A failing disk costs only history.
+
+A failed job expires after an hour, with its data and its id. But its trace stays, and so the list of jobs can
+still show a failure that is *unseen*:
+
+======  ====================================================  ======
+state   event                                                 next
+======  ====================================================  ======
+(none)  a job without a time to live of its own fails         unseen
+(none)  the same, but its release has arrived first           seen
+unseen  a client gets its end, or removes it (`Released`)     seen
+unseen  other traces exceed the history's count or size       unseen
+any     the history's time is over, or the id is used again   (none)
+======  ====================================================  ======
+
+The state is part of the trace, so it outlasts restarts and travels with each copy. A peer that misses the
+release only lists the failure for longer.
+"""
 
 from __future__ import annotations
 
 from math import inf
+from typing import Any
 
 import msgpack
 
+from mapreduce.engines.protocol.outcome import NOBODY, JobStatus
 from mapreduce.reports.traces.archive import Archive, job_in
+from mapreduce.reports.traces.head import HEAD, unpack_head
+from p2p.bounds import Recent
 from p2p.core.context import Context
+from p2p.messages.jobs import JobRow
 from p2p.messages.traces import AskHistory, HistoryIs, Sizes
 from p2p.traces.copies import TraceCopy
 
@@ -18,6 +40,8 @@ PRUNE_INTERVAL_S = 600.0
 # Pruning lists the directory. A rest in proportion keeps its share of the CPU the same for a long history.
 REST_PER_TRACE_S = 0.02
 MAX_UNPRUNED_BYTES = 1 << 20  # more new traces than this end the rest
+MAX_SEEN = 4_096  # of jobs whose traces may be yet to come
+SAME_END_S = 600.0  # allows for the error of ring time; an id is used again after an hour at the earliest
 
 
 class PeerHistory:
@@ -27,6 +51,8 @@ class PeerHistory:
         self._context = context
         self._archive = archive
         self._listed: dict[str, str] | None = None
+        self._unseen_rows: dict[str, JobRow] | None = None
+        self._seen = Recent[str, float](MAX_SEEN)  # ring time
         self._prune_at = 0.0
         self._pruned_at = -inf
         self._unpruned_bytes = 0
@@ -39,11 +65,35 @@ class PeerHistory:
             self._listed = {job_in(name): name for name in self._archive.names(0.0)} if self._archive else {}
         return self._listed
 
+    @property
+    def _unseen(self) -> dict[str, JobRow]:
+        if self._unseen_rows is None:
+            indexes = map(self._archive.index, self._archive.unseen()) if self._archive else ()
+            summaries = (index[0] for index in indexes if index and index[0].get("is_unseen"))
+            self._unseen_rows = {summary["job_id"]: _row_of(summary) for summary in summaries}
+        return self._unseen_rows
+
+    def unseen_failures(self, prefix: str) -> list[JobRow]:
+        """Return those whose ids begin so, newest first."""
+        rows = (row for job, row in self._unseen.items() if job.startswith(prefix))
+        return sorted(rows, key=lambda row: -row.ended_at_s)
+
+    def note_seen(self, job: str, now: float) -> bool:
+        """A client knows how a job has ended. Return whether its trace must be saved again."""
+        self._seen[job] = self._context.clock.at(now)
+        return job in self._unseen
+
     def save(self, copy: TraceCopy) -> None:
         """Store the trace of a finished job, in place of what was stored of it."""
         if self._archive is None or self._archive.is_off:
             return
         before = self.files.get(copy.job)
+        summary = unpack_head(copy.parts[HEAD])["summary"]
+        self._unseen.pop(copy.job, None)
+        if summary.get("is_unseen") and self._seen.get(copy.job, -inf) >= summary["ended_at_s"] - SAME_END_S:
+            copy.amend(is_unseen=False)
+        elif summary.get("is_unseen"):
+            self._unseen[copy.job] = _row_of(summary)
         self._schedule_pruning(sum(map(len, copy.parts.values())))
         try:
             name = self.files[copy.job] = self._archive.save(copy.parts)
@@ -94,3 +144,22 @@ class PeerHistory:
             self._unpruned_bytes = 0
             self._listed = None
             self._archive.prune(clock.at(now) if clock.is_sure else 0.0)
+            if self._unseen_rows:
+                self._unseen_rows = {job: row for job, row in self._unseen_rows.items() if job in self.files}
+
+
+def _row_of(summary: dict[str, Any]) -> JobRow:
+    return JobRow(
+        job=summary["job_id"],
+        name=summary["name"],
+        state=JobStatus(summary["state"]),
+        leader=NOBODY,
+        done=0,
+        total=-1,
+        born_at_s=summary["started_at_s"],
+        ended_at_s=summary["ended_at_s"],
+        members=(),
+        is_fresh=True,
+        has_failed_script=summary["state"] == JobStatus.COMMITTED,
+        is_expired=True,
+    )

@@ -27,7 +27,8 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.reports.traces.archive import Archive
-from mapreduce.reports.traces.head import HEAD, pack_head, unpack_head
+from mapreduce.reports.traces.head import HEAD, pack_head
+from mapreduce.reports.traces.shown_state import FAILURES
 from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
@@ -39,6 +40,7 @@ from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.leading import JobLeading
 from p2p.jobs.views import view_of
 from p2p.messages.keys import nodes_of
+from p2p.messages.results import Released
 from p2p.messages.traces import (
     MAX_HELD,
     AskHeld,
@@ -97,7 +99,7 @@ class TraceReplicator(JobPart):
     archive: InitVar[Archive | None]
 
     def __post_init__(self, archive: Archive | None) -> None:
-        self._history = PeerHistory(self._context, archive)
+        self.history = PeerHistory(self._context, archive)
         self._led: dict[str, _Led] = {}
         # Of running jobs, and of the finished ones that were used last; the longest unused go first.
         self._open = Recent[str, TraceCopy](MAX_OPEN)
@@ -165,7 +167,7 @@ class TraceReplicator(JobPart):
             case AskTrace() if origin.connection is not None:
                 self._context.answer(origin.connection, self._answer(message))
             case AskHistory() if origin.connection is not None:
-                self._context.answer(origin.connection, self._history.answer(message, now))
+                self._context.answer(origin.connection, self.history.answer(message, now))
             case AskOutput() if origin.connection is not None:
                 rows, has_more = self._logs.rows(message.job, message.after)
                 answer = OutputIs(number=message.number, rows=tuple(rows), has_more=has_more)
@@ -186,7 +188,7 @@ class TraceReplicator(JobPart):
 
     def _take(self, piece: TracePiece, sender: NodeId) -> None:
         job = piece.job
-        if not piece.data and dict(piece.sizes) == dict(self._history.sizes(job)):
+        if not piece.data and dict(piece.sizes) == dict(self.history.sizes(job)):
             return
         copy = self._find(job) or TraceCopy(job)
         led = self._led.get(job)
@@ -198,7 +200,7 @@ class TraceReplicator(JobPart):
             if has_grown or not piece.is_answer:
                 self._say(sender, PullTrace(job=job, sizes=copy.sizes_to_ask_with()))
         elif has_grown and copy.has_ended:
-            self._history.save(copy)
+            self.history.save(copy)
         elif not piece.is_answer and (more := copy.next_piece(piece.sizes)).data and more.part != HEAD:
             self._say(sender, replace(more, is_answer=True))
 
@@ -206,7 +208,7 @@ class TraceReplicator(JobPart):
 
     def _find(self, job: str) -> TraceCopy | None:
         copy = self._open.get(job) or self._recent.get(job)
-        if copy is None and (copy := self._history.load(job)) is not None:
+        if copy is None and (copy := self.history.load(job)) is not None:
             self._keep(copy)
         return copy
 
@@ -218,28 +220,37 @@ class TraceReplicator(JobPart):
         copy = self._find(job) or TraceCopy(job)
         plan = self._table.plan(job)
         if not copy.has_ended and plan is not None:
-            copy.parts[HEAD] = bytearray(pack_head(head_of(view_of(record, plan, members=(), epoch=0))))
+            view = view_of(record, plan, members=(), epoch=0)
+            head = head_of(view)
+            if view.shown_state in FAILURES and (plan.lists_failure or plan.awaits_reader):
+                head["summary"]["is_unseen"] = True
+            copy.parts[HEAD] = bytearray(pack_head(head))
             self._keep(copy)
-            self._history.save(copy)
+            self.history.save(copy)
             self._tell_group(copy.piece(HEAD, 0) if is_leader else copy.offer())
 
     def end_job(self, job: str) -> None:
         """Store its trace, if this peer knows of its end and has journals, or a group to get them from."""
         has_group = self._registers.job_group(job) is not None  # a mere holder of the result has none
-        if job in self._open or (has_group and job not in self._history.files):
+        if job in self._open or (has_group and job not in self.history.files):
             record = self._finals.get(job) or self._finals.as_told(job)
             if record is not None:
                 self._finish(job, record)
 
     def note_eviction(self, job: str) -> None:
         """Record in the history that a job's unfetched result was deleted for lack of room."""
-        copy = self._find(job)
-        if copy is None or not copy.has_ended:
-            return
-        head = unpack_head(copy.parts[HEAD])
-        head["summary"]["is_evicted"] = True
-        copy.parts[HEAD] = bytearray(pack_head(head))
-        self._history.save(copy)
+        if (copy := self._find(job)) is not None and copy.has_ended:
+            copy.amend(is_evicted=True)
+            self.history.save(copy)
+
+    def on_released(self, message: Released, now: float) -> None:
+        """A client has seen a job's end, or has removed the job."""
+        if (
+            not message.is_evicted
+            and self.history.note_seen(message.job, now)
+            and (copy := self._find(message.job))
+        ):
+            self.history.save(copy)
 
     def forget_job(self, job: str) -> None:
         """Only the history stays."""
@@ -248,7 +259,7 @@ class TraceReplicator(JobPart):
 
     def peer_is_gone(self, _node: NodeId, _now: float, /) -> None:
         """It may have stored traces."""
-        self._to_offer = list(self._history.files)
+        self._to_offer = list(self.history.files)
 
     # ---- time ----------------------------------------------------------------------------------------------
 
@@ -263,7 +274,7 @@ class TraceReplicator(JobPart):
             self._housekeeping_at = now + HOUSEKEEPING_S
             for job in list(self._open):  # its leader may have died before it announced the end
                 self.end_job(job)
-            self._history.prune(now)
+            self.history.prune(now)
             self._offer_some()
 
     def next_deadline(self) -> float:
@@ -272,7 +283,7 @@ class TraceReplicator(JobPart):
 
     def _offer_some(self) -> None:
         for job in self._to_offer[:OFFERS_AT_A_TIME]:
-            if sizes := self._history.sizes(job):
+            if sizes := self.history.sizes(job):
                 ranked = (
                     (xxhash.xxh3_64_intdigest(f"{job}{node}".encode()), node)
                     for node in self._context.member_ids()

@@ -399,6 +399,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         awaits_reader: The result outlasts `ttl_s` until a client fetches it; see `p2p.answers.unfetched`.
         caches: Tasks log results for these. Their tables are among `side_inputs`; see `p2p.client.caches`.
         cache_versions: The job accepts only the results of these versions. It is empty if any may count.
+        lists_failure: If it fails, it stays listed until a client has seen that; see `p2p.traces.history`.
     """
 
     name: Text
@@ -432,6 +433,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     awaits_reader: bool = False
     caches: Many[RingCache] = ()
     cache_versions: Many[Hex] = ()
+    lists_failure: bool = False
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")

@@ -38,8 +38,10 @@ from mapreduce.packing.specs.step_inputs import sources_of, task_inputs
 from mapreduce.packing.specs.task_counts import foreseen_excess
 from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.plan import (
+    DEFAULT_KEEP_TTL_S,
     DEFAULT_SPLIT_BYTES,
     DEFAULT_TTL_S,
+    LAUNCH_STEP,
     Split,
     default_partitions,
     execution_order,
@@ -93,7 +95,9 @@ def spec_of(
             "steps": tuple([_step(one, job, order, sources, splits.get(one, ()), options) for one in order]),
             "split_bytes": split_bytes,
             "out_format": _stored_format(options),
-            "ttl_s": float(options["ttl_s"] or DEFAULT_TTL_S),
+            "ttl_s": float(
+                options["ttl_s"] or (DEFAULT_KEEP_TTL_S if LAUNCH_STEP in job.steps else DEFAULT_TTL_S)
+            ),
             "python": f"{sys.version_info.major}.{sys.version_info.minor}",
             "max_attempts": job.max_attempts,
             "task_timeout_s": job.task_timeout_s,

@@ -31,6 +31,7 @@ def page_data(trace: JobTrace) -> dict[str, Any]:
     until_s = trace.summary.started_at_s + trace.summary.wall_s
     for stage, shown in zip(trace.stages, data["stages"], strict=True):
         shown |= {"name": stage.name, "duration_s": _duration_s(stage, until_s)}
+    data["summary"]["shown_state"] = trace.summary.shown_state
     data["profile"]["lines"] = data["profile"]["lines"][:MAX_HOT_LINES]
     peers = sorted({*_peers_in(trace), *(one.peer for one in events)})
     return data | {

@@ -9,6 +9,9 @@ does not evict earlier runs.  It keeps its first job, which says when it began, 
 `MAX_SESSION_JOBS`.  Its newest file stands for the entry; the other files of all sessions share a second
 allowance of `max_jobs`.
 
+A failure that no client has seen also has an empty file, whose name is that of its trace and ``.unseen``.
+These traces have bounds of their own, so no others push them out.
+
 Files appear by a rename, so any number of processes may share the directory.  They are not synced: a power
 cut may cost the newest, which then fail their checksum and are skipped.
 
@@ -40,6 +43,7 @@ MAX_BYTES = 256 << 20
 MAX_INDEX_BYTES = 1 << 20
 SUFFIX = ".trace1"
 UNFINISHED = ".tmp"
+UNSEEN = ".unseen"
 UNFINISHED_KEPT_S = 3_600.0
 _FRAME = struct.Struct("<III")  # length of the index, its checksum, the checksum of the parts
 
@@ -78,6 +82,10 @@ class Archive:
         names = [one for one in names_in(self.path) if one >= oldest and one.startswith(prefix, len(oldest))]
         return [name for name in reversed(names) if name.endswith(SUFFIX) and _size_in(name)]
 
+    def unseen(self) -> list[str]:
+        """Return the files whose summaries say `is_unseen`, without reading them."""
+        return [name.removesuffix(UNSEEN) for name in names_in(self.path) if name.endswith(SUFFIX + UNSEEN)]
+
     def save(self, parts: Parts) -> str:
         """Store a trace that has a head; returns the name of its file.
 
@@ -97,6 +105,10 @@ class Archive:
         try:
             with open(path + UNFINISHED, "wb", opener=lambda at, flags: os.open(at, flags, 0o600)) as file:
                 file.writelines(pieces)
+            if summary.get("is_unseen"):
+                os.close(os.open(path + UNSEEN, os.O_CREAT, 0o600))
+            elif "is_unseen" in summary:
+                self.remove(name + UNSEEN)
             os.replace(path + UNFINISHED, path)
         except BaseException:
             self.remove(name + UNFINISHED)
@@ -123,14 +135,20 @@ class Archive:
         oldest = _stamp(now_s - self._max_age_s)
         abandoned = _stamp(now_s - UNFINISHED_KEPT_S)
         traces = []
+        unseen = set()
         for name in reversed(names_in(self.path)):
             if name.endswith(SUFFIX) and _size_in(name):
                 traces.append(name)
+            elif name.endswith(SUFFIX + UNSEEN):
+                unseen.add(name.removesuffix(UNSEEN))
             elif name.endswith(SUFFIX + UNFINISHED) and name < abandoned:
                 self.remove(name)
         # A trace that is too large by itself must not push out all older ones.
-        eligible = (name for name in traces if name >= oldest and _size_in(name) <= self._max_bytes)
-        kept = set(self._within_bounds(eligible))
+        eligible = [name for name in traces if name >= oldest and _size_in(name) <= self._max_bytes]
+        kept = set(self._within_bounds(name for name in eligible if name not in unseen))
+        kept.update(self._within_bounds(name for name in eligible if name in unseen))
+        for name in unseen - kept:
+            self.remove(name + UNSEEN)
         for name in traces:
             if name not in kept:
                 self.remove(name)

@@ -11,6 +11,8 @@ from typing import Literal
 
 from msgspec import Struct, field
 
+from mapreduce.reports.traces.shown_state import shown_state
+
 __all__ = [
     "AttemptRecord",
     "AttemptState",
@@ -272,6 +274,7 @@ class JobSummary(Struct, frozen=True, kw_only=True):
         engine: It is "swarm", "embedded", "dask", "ray" or "spark".
         wall_s: It counts from the job's start until its end, or until the trace was taken.
         is_evicted: The ring needed the disk space, and deleted the result before anybody had fetched it.
+        is_unseen: It has failed, and stays listed until a client has followed or removed it.
     """
 
     job_id: str
@@ -294,11 +297,17 @@ class JobSummary(Struct, frozen=True, kw_only=True):
     peers_lost: int = 0
     failure: str | None = None
     is_evicted: bool = False
+    is_unseen: bool = False
 
     @property
     def has_failed_script(self) -> bool:
-        """Whether it is a launch whose script has a result, but an exit code other than 0."""
-        return self.state == "COMMITTED" and self.name.startswith("launch ") and self.failure is not None
+        """Whether it is a script that has a result, but an exit code other than 0."""
+        return self.state == "COMMITTED" and self.failure is not None
+
+    @property
+    def shown_state(self) -> str:
+        """Its `state`, or "SCRIPT_FAILED"."""
+        return shown_state(self.state, has_failed_script=self.has_failed_script)
 
 
 class HotLine(Struct, frozen=True, kw_only=True):

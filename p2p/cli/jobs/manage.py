@@ -14,7 +14,6 @@ import click
 
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Command, interruptible
-from mapreduce.plan import SCRIPT_FAILED
 from mapreduce.system.peer_names import name_of
 from p2p.cli.extensions import deliver_running_script, end_scripts_jobs
 from p2p.cli.jobs.following import ID_CHARS, FollowOptions, follow_job
@@ -33,9 +32,6 @@ if TYPE_CHECKING:
 
 __all__ = ["attach", "cancel", "jobs", "result", "status"]
 
-# Of `p2p.reasons.Condition`; people see these as the state, programs beside it.
-SHOWN_AS_STATE = ("QUEUED", "QUORUM_LOST")
-
 
 @click.command(cls=Command)
 @peer_options
@@ -43,9 +39,10 @@ def jobs(format: str, **where_to: Any) -> None:
     """List the jobs of the ring, newest first.
 
     age_s stops at a job's end, so it is the duration of a finished job. submitted is in local time.
+    A failure stays until you attach to it or remove it. Once it has expired, only 'status' shows more.
     """
     with Where(**where_to).client() as client:
-        answer = client.jobs()
+        answer = client.jobs(with_expired=True)
     rows = [_row(row) for row in answer.jobs]
     if format == "json":
         print_json(rows)
@@ -55,8 +52,8 @@ def jobs(format: str, **where_to: Any) -> None:
             {
                 **row,
                 "id": row["id"][:ID_CHARS] if is_unique else row["id"],
-                "state": _shown_state(row),
-                "tasks": f"{row['done']}/{row['total']}",
+                "state": row["shown_state"],
+                "tasks": "expired" if row["is_expired"] else f"{row['done']}/{row['total']}",
                 "submitted": _local_time(row["born"]),
             }
             for row in rows
@@ -216,13 +213,13 @@ def cancel(job: str, format: str, **where_to: Any) -> int:  # noqa: ARG001
             return 0
         if before.state.is_final:
             done = before.state is JobStatus.CANCELLED
-            line = f"job {found[:ID_CHARS]} has already ended: {before.state}"
+            line = f"job {found[:ID_CHARS]} has already ended: {before.shown_state}"
             click.echo(line if done else f"error: {line}", err=True)
             return 0 if done else 2
     if view is None or not view.state.is_final:
         why = f": {view.waiting_for}" if view is not None and view.waiting_for else ""
         raise NoPeerReached(f"job {found[:ID_CHARS]} could not be cancelled yet, it has no leader now{why}")
-    click.echo(f"job {found[:ID_CHARS]} is {view.state}", err=True)
+    click.echo(f"job {found[:ID_CHARS]} is {view.shown_state}", err=True)
     return 0 if view.state is JobStatus.CANCELLED else 1
 
 
@@ -231,12 +228,6 @@ def cancel(job: str, format: str, **where_to: Any) -> int:  # noqa: ARG001
 
 def _local_time(at_s: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(at_s)) if at_s else "-"
-
-
-def _shown_state(row: dict[str, Any]) -> str:
-    if row["has_failed_script"]:
-        return SCRIPT_FAILED
-    return str(row["condition"] if row["condition"] in SHOWN_AS_STATE else row["state"])
 
 
 def _row(row: JobRow) -> dict[str, Any]:
@@ -252,4 +243,6 @@ def _row(row: JobRow) -> dict[str, Any]:
         "members": list(row.members),
         "condition": row.condition.value,
         "has_failed_script": row.has_failed_script,
+        "shown_state": row.shown_state,
+        "is_expired": row.is_expired,
     }

@@ -32,12 +32,12 @@ def ended_job(client: JobClient, name: str) -> str:
     """
     if len(name) < LEAST_ID_CHARS or not is_id_prefix(name):
         return ""
-    if not (found := [row.job for row in client.jobs(name).jobs]):
+    if not (found := {row.job: row for row in client.jobs(name, with_expired=True).jobs}):
         return ""
-    view = client.view(matching_id(name, found))
-    if not view.state.is_final:
+    job = matching_id(name, list(found))
+    if not (found[job].is_expired or client.view(job).state.is_final):
         raise UsageError(f"job {name} is still running: end it first with 'ringreduce cancel {name}'")
-    return view.job
+    return job
 
 
 def refuse_if_reused(client: JobClient, jobs: Collection[str]) -> None:
@@ -73,7 +73,7 @@ def remove_job(client: JobClient, job: str, *, gives_up_output: bool = False) ->
         if is_launch(view):
             _remove_scripts_work(client, job)
     deadline = time.monotonic() + REMOVAL_LIMIT_S
-    while client.jobs(job).jobs:
+    while client.jobs(job, with_expired=True).jobs:
         if time.monotonic() >= deadline:
             raise NoPeerReached(
                 f"some peers still have job {job[:ID_CHARS]}: repeat the command. A job stays until its "

@@ -19,7 +19,7 @@ import click
 from msgspec import to_builtins
 from msgspec.structs import replace
 
-from mapreduce.plan import CARRIER_STEP, SCRIPT_FAILED
+from mapreduce.plan import CARRIER_STEP
 from mapreduce.reports.report.progress import TASKS_SHOWN, RunningTask, task_line
 from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.event_kinds import ROUTINE_KINDS
@@ -86,7 +86,7 @@ def show_status(states: Iterator[StatusSnapshot], format: str, *, watch: bool) -
     shown: list[str] = []
     code = 0
     for view, trace in states:
-        code = int(watch and trace.summary.state != "COMMITTED")
+        code = int(watch and trace.summary.shown_state != "COMMITTED")
         if format == "json":
             click.echo(json.dumps(_fields(view, trace), indent=None if watch else 2))
             continue
@@ -114,11 +114,12 @@ def _fields(view: JobView | None, trace: JobTrace) -> dict[str, Any]:
     if view is not None and view.failure is not None:
         failure = {name: getattr(view.failure, name) for name in ("kind", "message", "details", "node")}
     elif job.failure is not None:
-        failure = {"kind": "", "message": job.failure, "details": "", "node": ""}
+        failure = {"kind": "", "message": job.failure, "details": trace.traceback, "node": ""}
     return {
         "id": job.job_id,
         "name": job.name,
         "state": job.state,
+        "shown_state": (view or job).shown_state,
         "leader": _leader(view, trace),
         "former_leaders": to_builtins(_former_leaders(view, trace)),
         "epoch": view.epoch if view else 0,
@@ -190,7 +191,10 @@ def _former_leader_lines(view: JobView | None, trace: JobTrace) -> Iterator[str]
 def _state(view: JobView | None, trace: JobTrace) -> str:
     job = trace.summary
     if job.has_failed_script:
-        return f"{SCRIPT_FAILED}  (its output and files are {job.state})"
+        where = (
+            "from the history" if view is None else f"'ringreduce attach {job.job_id[:12]}' shows its output"
+        )
+        return f"{job.shown_state}  ({where})"
     if view is None and job.ended_at_s is None:
         return f"{job.state}  (on this machine, for {seconds_text(job.wall_s)})"
     if view is None:
@@ -245,6 +249,7 @@ def _lines(view: JobView | None, trace: JobTrace, *, watch: bool) -> Iterator[st
         yield from (f"  {line}" for line in view.failure.details.splitlines())
     elif job.failure is not None:
         yield f"failure  {job.failure}"
+        yield from (f"  {line}" for line in trace.traceback.splitlines())
     for event in _events(trace, watch=watch):
         stamp = time.strftime("%H:%M:%S", time.localtime(event.at_s))
         yield f"event    {stamp} {event.kind}: {event.peer} {event.text}"

@@ -17,7 +17,6 @@ from click.core import ParameterSource
 
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Command
-from mapreduce.plan import SCRIPT_FAILED
 from mapreduce.system.peer_names import SHORT_ID_CHARS, name_of
 from mapreduce.system.plain_text import seconds_text, size_text
 from p2p.cli.jobs.following import ID_CHARS
@@ -155,8 +154,13 @@ def history(local: bool, jobs: bool, last: int | None, format: str, **where_to: 
     if format == "json":
         print_json(
             [
-                {"id": row.pop("job_id"), **row, "session": _session_id(row["name"])}
-                for row in to_builtins(found)
+                {
+                    "id": row.pop("job_id"),
+                    **row,
+                    "shown_state": job.shown_state,
+                    "session": _session_id(job.name),
+                }
+                for job, row in zip(found, to_builtins(found), strict=True)
             ]
         )
     else:
@@ -228,7 +232,7 @@ def _job_row(job: JobSummary) -> dict[str, Any]:
     return {
         "id": job.job_id[:ID_CHARS],
         "name": job.name,
-        "state": SCRIPT_FAILED if job.has_failed_script else job.state,
+        "state": job.shown_state,
         "engine": "ring" if job.engine == "swarm" else job.engine,  # traces and JSON keep the released word
         "ended": time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(job.ended_at_s))
         if job.ended_at_s

@@ -308,7 +308,8 @@ class GivenInputs:
         spec = spec_of(job, code, sources, self._options, self.side_inputs)
         awaits = awaits_reader(self._options) and not spec.plan.is_carrier
         plan = replace(spec.plan, may_yield=may_yield(job, self._options), awaits_reader=awaits)
-        spec = replace(spec, plan=plan)
+        lists_failure = self._options["ttl_s"] is None and not plan.is_carrier
+        spec = replace(spec, plan=replace(plan, lists_failure=lists_failure))
         if self.ring is not None:
             spec = self.ring.anchored(spec)
         if self.peers is not None:

@@ -2,7 +2,7 @@
 // hidden tab closes its stream: browsers allow only six connections to a server.
 
 const PAGES = new Map([
-  ["ring", { title: "Ring", topics: ["ring", "jobs", "peers", "files"], draw: ringPage }],
+  ["ring", { title: "Ring", topics: ["ring", "jobs", "peers", "files", "failures"], draw: ringPage }],
   ["jobs", { title: "Jobs", topics: ["jobs", "ring"], draw: jobsPage }],
   ["files", { title: "Files", topics: ["files", "ring"], draw: filesPage }],
   ["history", { title: "History", topics: ["history", "ring"], draw: historyPage }],

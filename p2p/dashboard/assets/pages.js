@@ -15,8 +15,8 @@ function listPage(title, hint, content, tiles) {
 
 function jobsTable(jobs) {
   if (!jobs.length) return empty("No jobs. Start one with ", code("ringreduce submit JOB INPUT"), ".");
-  const progress = (done, { total, state }) =>
-    total < 0 ? NONE : meter(done / total, `${count(done)} / ${count(total)}`, TONES.get(state.toLowerCase()) ?? "");
+  const progress = (done, { total, shown_state }) =>
+    total < 0 ? NONE : meter(done / total, `${count(done)} / ${count(total)}`, TONES.get(shown_state.toLowerCase().replace("_", " ")) ?? "");
   return table("jobs", [
     ...jobColumns("job"),
     column("Tasks of the stage", "done", progress),
@@ -27,7 +27,7 @@ function jobsTable(jobs) {
 }
 
 function jobsPage({ jobs }) {
-  return listPage("Jobs", "Running jobs, and finished jobs whose results are still kept. A session is one row.", jobsTable(jobs));
+  return listPage("Jobs", "Running jobs, kept results, and failures that nobody has seen. A session is one row.", jobsTable(jobs));
 }
 
 function historyPage({ history }) {

@@ -56,7 +56,22 @@ function ringChart(members, running) {
   );
 }
 
-function ringPage({ ring, jobs = [], peers = {}, files }) {
+/** Peers that are full, failing or absent, and the jobs that have failed in the last day. */
+function attentionCard(warnings, failures) {
+  if (!warnings.length && !failures.length) return null;
+  return card(
+    "Needs attention",
+    failures.length > 0 && `${counted(failures.length, "job")} failed in the last 24 hours.`,
+    warnings.length > 0 && notice("warn", "Peers", h("span.lines", warnings.join("\n"))),
+    failures.length > 0 && table("failures", [
+      ...jobColumns("job_id"),
+      numeric("Ended", "ended_at_s", dateTime),
+      column("Failure", "failure", named, "prose"),
+    ], failures, { key: "job_id", pageSize: 5 }),
+  );
+}
+
+function ringPage({ ring, jobs = [], peers = {}, files, failures = [] }) {
   const running = jobs.filter(({ state }) => state === "RUNNING");
   const members = ring.members.map((member) => ({
     ...member,
@@ -71,7 +86,7 @@ function ringPage({ ring, jobs = [], peers = {}, files }) {
   ];
   return [
     h("div.head", h("h1", "Ring"), figures("facts", [["Cluster", ring.cluster], ["As seen by", code(ring.seen_by)]])),
-    ring.warnings?.length > 0 && notice("warn", "Missing", h("span.lines", ring.warnings.join("\n"))),
+    attentionCard(ring.warnings ?? [], failures),
     figures("tiles", [
       ["Peers alive", `${members.filter(({ status }) => status === "alive").length} / ${members.filter(({ status }) => status !== "left").length}`],
       ["Slots", count(sum(inRing.map(({ slots }) => slots)))],

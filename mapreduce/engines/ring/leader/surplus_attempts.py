@@ -7,7 +7,7 @@ The leader adopts them all, and then *dismisses* some. Only attempts that hold a
 an adopted attempt                                     dismissed is
 =====================================================  ======================================================
 shares rows with others, and the step has no backups   it or they, whichever is behind
-is a fragment that would repeat another's tape, likewise it
+would repeat the rows of another's tape, likewise      it
 exceeds the step's limit                               the same, even with backups; then the latest to begin
 =====================================================  ======================================================
 

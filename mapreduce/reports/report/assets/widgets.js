@@ -65,11 +65,8 @@ const TONES = new Map(
   }).flatMap(([tone, words]) => words.map((word) => [word, tone])),
 );
 
-/** The state of a job's row or summary. A launch is committed whatever its script's exit code. */
-function jobBadge({ name, state, condition, failure, has_failed_script }) {
-  const hasFailedScript = has_failed_script || (state === "COMMITTED" && name.startsWith("launch ") && failure);
-  return badge(hasFailedScript ? "SCRIPT_FAILED" : condition || state);
-}
+/** The state of a job's row or summary. */
+const jobBadge = ({ shown_state, condition }) => badge(condition || shown_state);
 
 function badge(state) {
   const word = state.toLowerCase().replaceAll("_", " ");

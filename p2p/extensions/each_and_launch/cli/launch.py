@@ -94,7 +94,6 @@ _RING_POOL = re.compile(
 @click.option(
     "--ttl",
     type=Seconds(1, MAX_TTL_S),
-    default=DEFAULT_KEEP_TTL_S,
     metavar="S",
     help="How long the ring keeps the result.  [default: 7 days]",
 )
@@ -147,7 +146,7 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     private = tuple(name for name, path in originals.items() if _is_private(path))
     _warn_of_links(originals)
     replicas = given["replicas"] or DEFAULT_REPLICAS
-    saver = partial(Saver, replicas=replicas, ttl_s=max(given["ttl"], DEFAULT_KEEP_TTL_S))
+    saver = partial(Saver, replicas=replicas, ttl_s=max(given["ttl"] or 0.0, DEFAULT_KEEP_TTL_S))
     step = Step(
         mapper=Script(
             job=job_id,

@@ -150,7 +150,7 @@ def test_an_attempt_that_has_ended_meanwhile_wins() -> None:
 
 
 class Stage:
-    """Three tasks, whose attempts are numbered as they are added. Task 0 has the `tapes`: start, stop and maker."""
+    """Three tasks, whose attempts are numbered from 1. Task 0 has the `tapes`: start, stop and maker."""
 
     def __init__(
         self, limit: int = 0, tapes: Sequence[tuple[int, int, int]] = (), *, has_backups: bool = False
