@@ -15,20 +15,27 @@ from typing import Any
 
 from mapreduce.errors import BadValue
 from mapreduce.records import compiled
+from mapreduce.records.values import pickled
 from mapreduce.records.values.columns import never_changes, short_repr
+from mapreduce.records.values.csv_marks import copied_class
 from mapreduce.records.values.kinds import ATOMS, built, is_standard_time, kind_of
 from mapreduce.records.values.shown_keys import shown_key
+from mapreduce.system.warning_lines import warn
 
 __all__ = [
     "ATOMS",
+    "is_pandas_gap",
     "keep",
     "keep_all",
     "keep_under",
     "kept_lists",
     "kept_pairs",
     "kept_rows",
+    "kept_table_row",
     "never_changes",
     "own_record",
+    "refused_value",
+    "refusing",
 ]
 
 _are_atoms = ATOMS.issuperset
@@ -54,10 +61,20 @@ def keep(value: Any) -> Any:
         if _are_atoms(map(type, value.values())) and _are_atoms(map(type, value)):
             return value.copy()
         return {keep(key): keep(item) for key, item in value.items()}
+    if (row_class := copied_class.get()) and issubclass(kind, row_class):
+        return row_class(keep(dict(value)))
     found = kind_of(kind)
     if found.is_atom or is_standard_time(value):
         return value
     content = keep(found.apart(value))
+    if found.code == pickled.CODE:
+        copy = pickled.reopened(value, content)
+        if kind is object and copy is not value:
+            warn(
+                "an object() among the rows arrives as another object, so `is` and == fail for it; put it in "
+                "a global, or use None or an enum"
+            )
+        return copy
     return built(found.code, content) if found.code else content
 
 
@@ -76,7 +93,19 @@ def keep_under(key: Any, value: Any) -> Any:
     from mapreduce.records.values.coroutines import refuse_held_coroutine
 
     refuse_held_coroutine(value)
-    raise BadValue(f"under key {shown_key(key)}: {reason}")
+    raise refusing(BadValue(f"under key {shown_key(key)}: {reason}"), value, reason)
+
+
+def refusing(error: BadValue, value: object, reason: str = "") -> BadValue:
+    """Note on an error that it refuses the value that user code has given last. Return the error."""
+    if not getattr(error, "is_of_job", False):  # that one has its own remedy
+        vars(error)["refused"] = short_repr(value), reason or str(error)
+    return error
+
+
+def refused_value(error: BadValue) -> tuple[str, str] | None:
+    """Return the value's text and the reason, if `refusing` has noted them."""
+    return vars(error).get("refused")
 
 
 def keep_all(keys: Iterable[Any], values: list[Any]) -> list[Any]:
@@ -103,6 +132,24 @@ def kept_pairs(pairs: Iterable[Any]) -> list[Any]:
 def kept_rows(rows: Iterable[Any], keep_row: Callable[[Any], Any] = keep) -> Iterator[Any]:
     """Return `map(keep_row, rows)`, for a function that treats plain values as `keep` does."""
     return map(partial(compiled.core.kept_row, keep_row, ATOMS) if compiled.core else keep_row, rows)
+
+
+def kept_table_row(row: object) -> object:
+    """Return a copy of a row for a table. The gaps of pandas cannot be copied, and become None."""
+    try:
+        return keep(row)
+    except BadValue:
+        if isinstance(row, dict):
+            row = {name: None if is_pandas_gap(value) else value for name, value in row.items()}
+    try:
+        return keep(row)
+    except BadValue as error:
+        raise refusing(error, row) from None
+
+
+def is_pandas_gap(value: object) -> bool:
+    """Whether a value is `pandas.NaT` or `pandas.NA`."""
+    return type(value).__name__ in ("NaTType", "NAType")
 
 
 def kept_lists(results: Iterable[Iterable[Any]]) -> list[list[Any]]:
