@@ -191,9 +191,10 @@ class JobOptions(TypedDict, total=False):
 class SubmitOptions(JobOptions, total=False):
     """The keyword arguments of `Swarm.submit`, which are the options of `ringreduce submit`."""
 
-    replicas: Annotated[int, Option(
-        "number", "--replicas", "How many peers hold each intermediate output and each part.",
-        DEFAULT_REPLICAS, metavar="R", least=1, most=8, refusal="{} replicas")]
+    replicas: Annotated[int | None, Option(
+        "number", "--replicas", "How many peers hold each intermediate output and each part.  "
+        f"[default: {DEFAULT_REPLICAS}, or as many as the table has that it adds to]",
+        metavar="R", least=1, most=8, refusal="{} replicas")]
     strict_replicas: Annotated[bool, Option(
         "flag", "--strict-replicas", "Refuse to start with fewer peers than replicas.", False)]
     priority: Annotated[int, Option(

@@ -39,6 +39,7 @@ from mapreduce.packing.specs.task_counts import foreseen_excess
 from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.plan import (
     DEFAULT_KEEP_TTL_S,
+    DEFAULT_REPLICAS,
     DEFAULT_SPLIT_BYTES,
     DEFAULT_TTL_S,
     LAUNCH_STEP,
@@ -94,6 +95,7 @@ def spec_of(
             "name": (name if name and job.name == UNNAMED else job.name)[:MAX_NAME_CHARS],
             "steps": tuple([_step(one, job, order, sources, splits.get(one, ()), options) for one in order]),
             "split_bytes": split_bytes,
+            "replicas": options["replicas"] or DEFAULT_REPLICAS,
             "out_format": _stored_format(options),
             "ttl_s": float(
                 options["ttl_s"] or (DEFAULT_KEEP_TTL_S if LAUNCH_STEP in job.steps else DEFAULT_TTL_S)

@@ -4,7 +4,8 @@ Theory of operation
 -------------------
 Two threads do it.  One reads the stack about 25 times a second (`mapreduce.reports.traces.stack_readers`).
 The other turns the samples into `StackTimes` and reports.  They serve all tasks of a process, so tasks that
-are shorter than a pause are sampled in proportion too.
+are shorter than a pause are sampled in proportion too.  The time that a task waits for calls in
+threads or on an event loop goes to the stacks that those have at the report, in equal parts.
 
 User code must not notice them.  They use no signal and no timer, and block all signals, so no system call is
 interrupted and no signal is taken from the user's threads.  `threading` does not list them.  They open no
@@ -24,14 +25,16 @@ import os
 import resource
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import cache, partial
+from time import monotonic, process_time
 
+from mapreduce.reports.traces.call_stacks import call_stacks
 from mapreduce.reports.traces.rounds import in_round, repeat
 from mapreduce.reports.traces.stack_parts import stack_of
 from mapreduce.reports.traces.stack_readers import reader_of_this_thread
-from mapreduce.reports.traces.stack_times import StackTimes
+from mapreduce.reports.traces.stack_times import Stack, StackTimes
 
 __all__ = ["SWITCH", "Sampler", "add_from_copy", "own_threads", "sample_copy", "sampler", "stop_sampler"]
 
@@ -39,6 +42,7 @@ SWITCH = "RINGREDUCE_SAMPLING"
 REPORT_INTERVAL_S = 0.5
 STACK_BYTES = 512 << 10  # of each thread; it counts towards the task's memory limit
 _ALL_SIGNALS = (*range(1, 32), *range(getattr(signal, "SIGRTMIN", signal.NSIG), signal.NSIG))
+_WITHOUT_LINE: Stack = ("user", ())
 _OFF = frozenset({"0", "false", "f", "no", "n", "off"})
 
 _samplers: dict[int, Sampler] = {}  # by process id: a fork inherits its parent's
@@ -99,6 +103,7 @@ class Sampler:
         self.stacks = StackTimes()
         self.thread_ids: list[str] = []
         self._report: Callable[[], None] | None = None
+        self._clocks = monotonic(), process_time()
         self._state = _opened("/proc/thread-self/stat")
         self._memory = _opened("/proc/self/statm")
         self._reader = reader_of_this_thread(self._state)
@@ -166,15 +171,24 @@ class Sampler:
     def _report_once(self) -> float:
         with suppress(Exception):  # it reads what the task is changing
             if self._report is not None:
-                self._collect()
+                self._collect([one for one in map(stack_of, call_stacks()) if one and one[1]])
                 self._report()
         return REPORT_INTERVAL_S
 
-    def _collect(self) -> None:
+    def _collect(self, calls: Sequence[Stack] = ()) -> None:
+        (then, cpu_s), self._clocks = self._clocks, (monotonic(), process_time())
+        cpu_share = (self._clocks[1] - cpu_s) / max(1e-6, self._clocks[0] - then)
         for places, wall_s, busy_s in self._reader.take():
-            if (stack := stack_of(places)) is not None:
-                waiting_s = min(wall_s, max(0.0, wall_s - busy_s))
-                self.stacks.add(stack, wall_s - waiting_s, waiting_s)
+            stack = stack_of(places)
+            if calls and stack == _WITHOUT_LINE:
+                for call in calls:
+                    self._add(call, wall_s / len(calls), cpu_share * wall_s / len(calls))
+            elif stack is not None:
+                self._add(stack, wall_s, busy_s)
+
+    def _add(self, stack: Stack, wall_s: float, busy_s: float) -> None:
+        waiting_s = min(wall_s, max(0.0, wall_s - busy_s))
+        self.stacks.add(stack, wall_s - waiting_s, waiting_s)
 
 
 def _opened(path: str) -> int:

@@ -25,7 +25,16 @@ from typing import Any
 
 from mapreduce.reports.traces.rounds import repeat
 
-__all__ = ["CodeLocation", "NativeReader", "PythonReader", "Sample", "line_at", "reader_of_this_thread"]
+__all__ = [
+    "CodeLocation",
+    "NativeReader",
+    "PythonReader",
+    "Sample",
+    "line_at",
+    "location_of",
+    "reader_of_this_thread",
+    "walk",
+]
 
 CodeLocation = tuple[str, int, str]
 """File, line, function."""
@@ -137,7 +146,7 @@ class PythonReader:
         if self._is_active:
             with suppress(MemoryError):
                 # `repeat` has paused collection, so these reads need no guard from `mapreduce.frames`.
-                stack = _walk(sys._current_frames().get(self._thread))
+                stack = walk(sys._current_frames().get(self._thread))
                 depth = len(stack)
                 del stack[KEPT_FRAMES // 2 : -KEPT_FRAMES // 2]
                 self._samples.append((tuple(stack), self._last[0] - wall_s, self._last[1] - cpu_s))
@@ -155,11 +164,17 @@ class PythonReader:
             yield self._samples.pop()
 
 
-def _walk(frame: FrameType | None) -> list[CodeLocation]:
+def walk(frame: FrameType | None) -> list[CodeLocation]:
+    """Return the stack from this frame outwards."""
     stack: list[CodeLocation] = []
     while frame is not None and len(stack) < MAX_WALKED:
-        code = frame.f_code
-        line = frame.f_lineno or line_at(code.co_linetable, code.co_firstlineno, frame.f_lasti)
-        stack.append((code.co_filename, line, code.co_qualname))
+        stack.append(location_of(frame))
         frame = frame.f_back
     return stack
+
+
+def location_of(frame: FrameType) -> CodeLocation:
+    """Return where a frame is."""
+    code = frame.f_code
+    line = frame.f_lineno or line_at(code.co_linetable, code.co_firstlineno, frame.f_lasti)
+    return code.co_filename, line, code.co_qualname

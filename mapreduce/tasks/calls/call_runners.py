@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import step_end
+from mapreduce.reports.traces.call_stacks import running_calls
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 from mapreduce.tasks.task_files import stay_one
 
@@ -152,11 +153,13 @@ class Threads:
     def _serve(self) -> None:
         while (one := self._waiting.get()) is not None:
             _running.set(one)
+            running_calls[one] = threading.get_ident()
             try:
                 one.results = one.work()
             except BaseException as error:
                 one.error = error
             stay_one()
+            del running_calls[one]
             _running.set(None)
             one.ended.put(one)
             del one
@@ -228,13 +231,14 @@ class Loop:
     async def _awaited(self, one: Try) -> None:
         _running.set(one)
         try:
-            one.results = await one.work()
+            running_calls[one] = one.work()
+            one.results = await running_calls[one]
         except self._cancellation as error:  # that of a library is an ordinary failure
             one.error = RuntimeError("the call was cancelled").with_traceback(error.__traceback__)
         except BaseException as error:
             one.error = error
         stay_one()
-        del self._tasks[one]
+        del self._tasks[one], running_calls[one]
         one.ended.put(one)
 
 

@@ -22,7 +22,7 @@ from mapreduce.tasks.caching.result_entries import Summary
 from mapreduce.tasks.caching.result_logs import LOG, LogReader
 from mapreduce.tasks.caching.result_store import files_in
 from mapreduce.tasks.caching.result_tables import TABLE
-from membership.view import Member
+from membership.view import Member, Status
 from p2p.client.caches.same_work import take_turn
 from p2p.client.caches.tables import MARKER, RingTables, cache_names, marker_of, worth_merging
 from p2p.client.files import DEFAULT_REPLICAS, FileClient
@@ -37,6 +37,7 @@ POLL_S = 0.03
 MAX_SILENCES = 3  # of one peer, while it is asked to publish
 ENDING_S = 5.0  # peers hear of a job's end a little later than its client
 KEPT_LOGS_S = 60.0  # peers keep published logs for less than this after one has come or gone
+HAS_LEFT = CachePublished(number=0)
 
 
 class CacheClient(FileClient):
@@ -45,11 +46,16 @@ class CacheClient(FileClient):
     topics = frozenset({"jobs", "files", "caches"})
 
     def publish(self, cache: RingCache) -> dict[str, CachePublished | None]:
-        """Wait until the peers have published; return their answers by name, None for an absent one."""
+        """Wait until the peers have published; return their answers by name, None for an absent one.
+
+        A peer that has left has published first. While it is expected back, its answer is `HAS_LEFT`.
+        """
         ring = self.ask_members()
         self._learn_all(ring)
         ended: dict[str, CachePublished | None] = {
-            one.address: None for one in ring.members if one.id in ring.awaited
+            one.address: HAS_LEFT if one.status is Status.LEFT else None
+            for one in ring.members
+            if one.id in ring.awaited
         }
         silences = {one.address: 0 for one in self._publishers(ring.members)}
         question = PublishCache(number=0, request=os.urandom(16).hex(), cache=cache)
@@ -235,7 +241,8 @@ def tables_for_job(
     _warn_of_absent(name, answers)
     found = tables.entries_for(versions)
     # While a peer is expected back, the job waits for its tables, as for any input.
-    lost = [] if None in answers.values() else [entry for row, entry in found if tables.is_lost(row, entry)]
+    is_awaited = None in answers.values() or HAS_LEFT in answers.values()
+    lost = [] if is_awaited else [entry for row, entry in found if tables.is_lost(row, entry)]
     if lost:
         warn(
             f"{size_text(sum(entry.size_bytes for entry in lost))} of the cache {name!r} are on no running "

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import shown
+from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.records.outputs.changed_folders import (
     States,
     at_start,
@@ -30,13 +31,14 @@ from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.warning_lines import warn
 from p2p.blocks import RING
 from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists, FileRefused, FileUnknown
+from p2p.client.job_client import JobClient
 from p2p.client.receiving.ring_outputs import MAX_PUTS, empty_part
 from p2p.client.receiving.ring_storage import RingStorage
 from p2p.errors import PeerError
 from p2p.files import outputs
 from p2p.messages.entries import Entry, OutputPart, OutputParts
 
-__all__ = ["TableEntry", "attempts", "check_as_at_start", "note_folders", "overwriting"]
+__all__ = ["TableEntry", "attempts", "check_as_at_start", "note_folders", "overwriting", "replicas_of_table"]
 
 NEARLY_FULL = 0.8
 _STYLE = "table+in-folders"  # `FileClient.output_around` knows a table without folders by this ending
@@ -175,3 +177,13 @@ def check_as_at_start(client: FileClient, output: str) -> None:
     """Raise `OutputError` if a folder has changed since the start of `overwriting`."""
     table = TableEntry(client, output)
     check_unchanged(table.shown, at_start(RING + table.name, table.states), table.states())
+
+
+def replicas_of_table(client: JobClient, output: str, *, replaces_folders: bool) -> int:
+    """Return the copies of the table to which an output adds folders; the default if there is none."""
+    name = output.removeprefix(RING).strip("/")
+    *_, top = name, *outputs_around(name)
+    if top == name and not replaces_folders:
+        return DEFAULT_REPLICAS
+    with FileClient.beside(client) as files:
+        return max([DEFAULT_REPLICAS, *(row.replicas for row in files.files(f"{top}/"))])

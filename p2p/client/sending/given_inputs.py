@@ -38,6 +38,7 @@ from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
 from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
+from mapreduce.plan import DEFAULT_REPLICAS
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_on_peers, is_ring
 from mapreduce.records.inputs.split_planning import InputSource, expand
@@ -282,7 +283,7 @@ class GivenInputs:
         if self._may_send_later(job):
             from p2p.client.sending.upload import Upload
 
-            replicas = self._options["replicas"]
+            replicas = self._options["replicas"] or DEFAULT_REPLICAS
             draft.upload = Upload(
                 self._client, job_id, draft.blobs, replicas, self._on_progress, draft.mapped
             )

@@ -35,7 +35,7 @@ from msgspec import structs
 from mapreduce.errors import InputError
 from mapreduce.packing.specs.spec import InputFile, InputSplit, JobSpec
 from mapreduce.packing.specs.spec_building import SubmitOptions
-from mapreduce.plan import SAMPLE_SPLIT_BYTES, Split
+from mapreduce.plan import DEFAULT_REPLICAS, SAMPLE_SPLIT_BYTES, Split
 from mapreduce.records.inputs.names import codec_of, is_url, shown
 from mapreduce.records.inputs.partial_files import Piece, pieces_path
 from mapreduce.records.inputs.planned import reading_split
@@ -211,7 +211,7 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
     def send(self, blobs: Sequence[Blob]) -> None:
         """Return when the ring has these blobs, with their copies."""
         if blobs:
-            send_blobs(self._client, blobs, self._options["replicas"], self._on_progress)
+            send_blobs(self._client, blobs, self._options["replicas"] or DEFAULT_REPLICAS, self._on_progress)
 
     def _plan_blobs(self, sources: Sequence[InputSource]) -> None:
         distinct = {source.path: source for source in sources}
@@ -238,7 +238,7 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
             put = put_all(
                 self._client,
                 files,
-                replicas=self._options["replicas"],
+                replicas=self._options["replicas"] or DEFAULT_REPLICAS,
                 ttl_s=max(INPUTS_TTL_S, self._options["ttl_s"] or 0.0),
                 on_progress=lambda more: self._on_progress(more, total),
             )

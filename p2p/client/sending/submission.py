@@ -25,7 +25,7 @@ from mapreduce.engines.local.warm import name_on_peers
 from mapreduce.errors import InputError, UsageError
 from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured, for_swarm
-from mapreduce.packing.specs.options import RunOptions
+from mapreduce.packing.specs.options import RunOptions, output_style
 from mapreduce.packing.specs.size_limits import check_job
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.specs.spec_building import SubmitOptions
@@ -103,6 +103,13 @@ def submit_job(
     began_at = time.monotonic()
     _check_job_id(options["job_id"])
     options = options.copy()
+    if options["replicas"] is None and is_ring(options["output"]):
+        from p2p.client.receiving.table_entries import replicas_of_table
+
+        replaces_folders = bool(output_style(options).table_mode)
+        options["replicas"] = replicas_of_table(
+            client, str(options["output"]), replaces_folders=replaces_folders
+        )
     with contextlib.ExitStack() as stack:
         draft = draft or Draft(stack)
         if draft.packed is None:

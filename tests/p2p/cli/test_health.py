@@ -70,7 +70,16 @@ def test_full_and_failing_peers_are_named_on_standard_error_alone(
         members = tuple(
             Member(NodeId(f"n{n}"), f"h:{n}", meta=meta) for n, meta in enumerate([(), (), *metas])
         )
-        answer = MembersAre(number=0, me=members[0].id, cluster="c", members=members, counters={}, health=0)
+        answer = MembersAre(
+            number=0,
+            me=members[0].id,
+            cluster="c",
+            members=members,
+            counters={},
+            health=0,
+            ring_digest=b"",
+            refused={},
+        )
         client = SimpleNamespace(ask_shortfall=lambda: answer)
         monkeypatch.setattr(Where, "ring_client", lambda _self: nullcontext(client))
         return CliRunner().invoke(health, ["--format", format])

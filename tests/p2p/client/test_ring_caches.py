@@ -19,6 +19,7 @@ from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.system import durable
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.result_store import CacheFull, Folders, Store
+from membership.view import Status
 from p2p.blocks import RingPath
 from p2p.client.caches import publisher, ring_caches, same_work, tables
 from p2p.client.files import FileExists, FileLost, FileUnknown
@@ -335,15 +336,27 @@ def test_the_count_after_a_job_warns_of_a_peer_that_was_lost_in_it(ring: Ring) -
     assert "no answer from m3:7700" in ring.warnings[0]
 
 
-def test_an_absent_peer_is_called_by_its_hosts_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    absent = SimpleNamespace(id="a" * 16, address="10.0.0.1:7700")
+def test_a_peer_that_has_left_is_awaited_without_a_warning(ring: Ring) -> None:
+    ring.client.answers = {"m3:7700": ring_caches.HAS_LEFT}
+    ring.client.files = lambda prefix, real=ring.client.files: [
+        SimpleNamespace(**vars(row) | {"copies": 0}) for row in real(prefix)
+    ]
+    ring.publish(0)
+    assert (ring.rows_of_next_job(), ring.warnings) == ([0], [])
+
+
+@pytest.mark.parametrize(("status", "answer"), [(Status.DEAD, None), (Status.LEFT, ring_caches.HAS_LEFT)])
+def test_an_absent_peer_is_called_by_its_hosts_name(
+    monkeypatch: pytest.MonkeyPatch, status: Status, answer: object
+) -> None:
+    absent = SimpleNamespace(id="a" * 16, address="10.0.0.1:7700", status=status)
     client: Any = SimpleNamespace(
         ask_members=lambda: SimpleNamespace(members=[absent], awaited=[absent.id]),
         _learn_all=str,
         _publishers=lambda _members: [],
     )
     monkeypatch.setattr("p2p.client.host_names.host_of", lambda _member: "m1")
-    assert ring_caches.CacheClient.publish(client, None) == {"m1": None}
+    assert ring_caches.CacheClient.publish(client, None) == {"m1": answer}
 
 
 def test_an_interrupted_removal_leaves_no_half_of_a_cache_in_use(ring: Ring) -> None:

@@ -13,6 +13,7 @@ import ringreduce as rr
 from ringreduce import LocalSwarm
 
 from mapreduce.errors import EnvironmentFailed, OutputError
+from p2p.client.files import FileClient
 from p2p.client.receiving import direct_outputs, ring_tables
 from tests.mapreduce.interfaces.datasets import test_table_readings as readings
 from tests.mapreduce.interfaces.datasets.nights import (
@@ -239,3 +240,18 @@ def test_skipped_files_do_not_show(table: str) -> None:
 
     write_days(table)
     check_same_table(table, [("day", "==", 2)])
+
+
+@pytest.mark.parametrize(("named", "copies"), [({}, 3), ({"replicas": 2}, 2)])
+def test_a_new_day_gets_the_copies_of_its_table(
+    ring: LocalSwarm, table: str, named: Any, copies: int
+) -> None:
+    with rr.session(on=ring, replicas=3):
+        rr.items([{"day": 1, "n": 1}]).write_parquet(table, partition_by="day")
+    with rr.session(on=ring, **named):
+        rr.items([{"day": 2, "n": 2}]).write_parquet(table, partition_by="day", replace_partitions=True)
+        rr.items([{"n": 3}]).write_parquet(f"{table}/day=3")
+        rr.items([{"n": 4}]).write_parquet(f"{table}-other")
+    with ring.client() as client, FileClient.beside(client) as files:
+        places = (f"{table[5:]}{place}/" for place in ("/day=2", "/day=3", "-other"))
+        assert [{row.replicas for row in files.files(place)} for place in places] == [{copies}, {copies}, {2}]

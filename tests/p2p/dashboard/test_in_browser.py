@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
+from mapreduce import Job
 from mapreduce.reports.traces.trace import JobTrace
 from p2p.client.local_swarm import LocalSwarm
 from tools.checks.dashboard.browser import checked_page, overflows
@@ -100,3 +101,24 @@ def test_all_pages_work_by_keyboard_on_a_small_screen_and_an_outage_is_shown(
         expect(page.get_by_role("alert")).to_contain_text("no peer reached")
         expect(page.locator("h1")).to_have_text("visitors")
         assert "ringreduce_up 0.0" in dashboard.get("/metrics")[1]
+
+
+@pytest.mark.slow
+def test_the_first_page_begins_with_an_absent_peer_and_a_failed_job(browser: Browser) -> None:
+    with (
+        LocalSwarm(3, slots=1) as swarm,
+        dashboard_of(",".join(swarm.peers), "--keys", str(swarm.keys_directory)) as dashboard,
+        checked_page(browser, dashboard.url, viewport={"width": 360, "height": 700}) as page,
+    ):
+        attention = page.locator("#needs-attention")
+        expect(page.locator("#peers")).to_contain_text("alive")
+        expect(attention).to_have_count(0)
+        with swarm.submit(Job(lambda row: [({}[row], 1)], name="nightly"), records=["price"]) as handle:
+            handle.wait()
+        swarm.kill(swarm.peers[2])
+        expect(attention).to_contain_text("1 absent peer")
+        expect(attention).to_contain_text("KeyError: 'price'")
+        expect(attention).to_be_in_viewport()
+        assert not overflows(page)
+        attention.get_by_role("link", name="nightly").click()
+        expect(page.locator("#findings")).to_contain_text("Traceback")

@@ -422,6 +422,11 @@ def write_files(session: Session, node: Node, directory: str, *, overwrite: bool
     from mapreduce.records.outputs.named_files import NamedFiles, checked_file
 
     actions.check_gives_rows(node)
+    if is_ring(directory):
+        raise OutputError(
+            f"{shown(directory)}: write_files cannot write to the ring; write a local directory, and store "
+            "it with 'ringreduce put'"
+        )
     output = NamedFiles(directory, overwrite=overwrite, inputs=_inputs_of([node]))
     if overwrite:
         check_folder_columns_are_read(session, node, with_home(directory))

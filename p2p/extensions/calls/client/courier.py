@@ -23,7 +23,7 @@ from mapreduce.interfaces.sessions.job_ownership import owning
 from mapreduce.job import Job
 from mapreduce.packing.specs.options import RunOptions, checked
 from mapreduce.packing.specs.step_inputs import Items, OwnInputs
-from mapreduce.plan import CARRIER_LABEL, CARRIER_STEP, LAUNCH_VARIABLE
+from mapreduce.plan import CARRIER_LABEL, CARRIER_STEP, DEFAULT_REPLICAS, LAUNCH_VARIABLE
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.warning_lines import DelayLine, is_warning_or_delay
 from p2p.client.contact import Addresses
@@ -226,7 +226,7 @@ class Courier:
 
         with Wait("sending large values") as wait, BlobClient.beside(client) as files:
             plan = plan_blobs([value.path for value in values], bale_bytes=0, on_progress=self._check_open)
-            files.send(plan.blobs, replicas=options["replicas"], on_progress=report)
+            files.send(plan.blobs, replicas=options["replicas"] or DEFAULT_REPLICAS, on_progress=report)
         return {value.digest: str(plan.extents[value.path].blob) for value in values}
 
     def _remove(self, files: Sequence[str], job: str) -> None:

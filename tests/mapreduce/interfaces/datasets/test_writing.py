@@ -137,3 +137,8 @@ def test_paths_and_models_are_written(out_format: str, of_path: str, of_model: s
     for row, line in ((Path("a/b"), of_path), (Model(), of_model)):
         rr.items([row]).write("out", out_format=out_format, overwrite=True)
         assert Path("out/part-00000").read_text() == f"{line}\n"
+
+
+def test_write_files_says_that_it_cannot_write_to_the_ring() -> None:
+    with pytest.raises(JobError, match="write_files cannot write to the ring"):
+        rr.items([("a", b"")]).write_files("ring:x")

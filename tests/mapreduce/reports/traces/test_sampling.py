@@ -5,14 +5,17 @@ Tasks hold a line until it has been sampled, so no test depends on how fast the 
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
 import sys
+import time
 from pathlib import Path
 from typing import Any
 
 import pytest
+import ringreduce as rr
 from click.testing import CliRunner
 
 from mapreduce import Job, task
@@ -188,3 +191,31 @@ def test_a_fresh_inline_task_hands_its_samples_back_from_its_fork(tmp_path: Path
     (tmp_path / "in").write_text("a\n")
     with Job(mapper=mapper, fresh=True).run(tmp_path / "in", inline=True) as result:
         assert result.trace().profile.sampled_s >= 100.0
+
+
+def wait_in_a_thread(flag: str) -> None:
+    while not os.path.exists(flag):
+        time.sleep(0.01)
+
+
+async def wait_on_the_loop(flag: str) -> None:
+    while not os.path.exists(flag):
+        await asyncio.sleep(0.01)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("function", "options"), [(wait_in_a_thread, {"threads": True}), (wait_on_the_loop, {})]
+)
+def test_calls_that_overlap_show_their_own_lines(function: Any, options: Any, tmp_path: Path) -> None:
+    def end_once_shown(progress: Progress) -> None:
+        if any(__file__.endswith(one.live.line.rpartition(":")[0] or "?") for one in progress.running):
+            flag.touch()
+
+    flag = tmp_path / "flag"
+    with rr.session(workers=1, on_progress=end_once_shown, max_runtime_s=60):
+        rr.items([str(flag)] * 4).map(function, **options).collect()
+    trace = local_history.find(local_history.summaries()[0].job_id)
+    assert trace is not None
+    assert trace.profile.lines[0].function == function.__name__
+    assert trace.profile.lines[0].waiting_s > 0
