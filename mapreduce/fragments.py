@@ -29,6 +29,7 @@ class TapeExtent(NamedTuple):
         input_share: The rows before `rest_stop` are about this share of the task's input.
         skipped: So many of its rows are bad records.
         row_cost_s: Taping has cost a fragment this much for each row.
+        is_overlapped: Many calls run at once, so each fragment ends with a wait for its slowest.
     """
 
     start: int
@@ -40,6 +41,7 @@ class TapeExtent(NamedTuple):
     input_share: float = 1.0
     skipped: int = 0
     row_cost_s: float = 0.0
+    is_overlapped: bool = False
 
     def replaces(self, other: TapeExtent) -> bool:
         """Whether another tape of the task is needless beside this one."""

@@ -8,6 +8,9 @@ fails leaves a gap, and each grant looks at all gaps. So the shortest go first w
 Fragments shrink as the work runs out, so that all slots end together (guided self-scheduling,
 Polychronopoulos and Kuck, 1987). If a pace was wrong, slots fall idle, and running fragments end early.
 
+Calls that overlap leave their share partly idle at each fragment's end. So the idle slots take all of their
+gaps at once, in equal parts, and only ending early evens them out.
+
 The last gap is left to the task itself once a fragment has proved so quick that taping its calls does not
 pay. No rows are granted behind too many bad records, so that the task replays up to there, and fails.
 """
@@ -169,6 +172,8 @@ class Divisions:
         spare_tapes = self._spare_tapes - len(gaps)
         longest_s = max(LONGEST_S, THRIFT * left_s / max(1, spare_tapes))
         wanted_s = max(SHORTEST_S, min(longest_s, left_s / slots / ROUNDS))
+        if self._tapes[gap.task].extents[gap.source].is_overlapped:
+            wanted_s = max(SHORTEST_S, left_s / max(1, slots - len(self._pool.attempts)))
         wanted_s = max(wanted_s, 2 * left_s / spare_tapes) if spare_tapes > 0 else inf
         rows = gap.stop - gap.start
         if gap.expected_s > wanted_s:

@@ -110,6 +110,7 @@ class TapeRows(Struct, frozen=True, array_like=True):
     input_share: Finite = 1.0
     skipped: UInt = 0
     row_cost_s: Finite = 0.0
+    is_overlapped: bool = False
 
     @property
     def extent(self) -> TapeExtent:

@@ -165,12 +165,12 @@ class CachedCalls:
         }
         return Lookup(rows, keys, [result for result, _ in found], missing)
 
-    def prepare_call(self, misses: dict[bytes, Miss]) -> None:
-        """These rows are about to be computed. The function may change them."""
+    def prepare_call(self, misses: dict[bytes, Miss], in_flight: int = 0) -> None:
+        """These rows are about to be computed, beside so many other calls. The function may change them."""
         if self._difference is not None and (difference := self._difference()):
             self._refuse(f"is not called, since cache {self._name!r} would get wrong results: {difference}")
         self._difference = None
-        _or_fail_job(self._store.reserve)
+        _or_fail_job(self._store.reserve, in_flight)
         for miss in misses.values():
             self._shared.notes += self._shared.columns.add(miss.row)
 

@@ -126,7 +126,7 @@ class Store:
         self._ignore_edits = ignore_edits
         self._full_mark = os.path.join(folders.logs, CACHE_FULL_MARK)
         self._writers = os.cpu_count() or 1
-        self._largest_bytes = 0
+        self._largest_bytes = self._added_bytes = self._adds = 0
         self._of_parents: list[object] = []
         self._begin()
         _open_stores.add(self)
@@ -225,16 +225,19 @@ class Store:
         self._unlisted.clear()
         self._listed_at = time.monotonic()
 
-    def reserve(self) -> None:
-        """Raise `CacheFull` unless the result of one more call on each core can be stored."""
+    def reserve(self, in_flight: int = 0) -> None:
+        """Raise `CacheFull` unless one more result on each core can be stored, and those in flight."""
         with self._lock:
             try:
                 disk = os.fstatvfs(self._writer.open())
             except OSError as error:
                 raise self._full(error.strerror) from None
         free_bytes = disk.f_bavail * disk.f_frsize
+        needed_bytes = self._writers * self._largest_bytes + in_flight * self._added_bytes // max(
+            1, self._adds
+        )
         # Some network file systems report no size at all.
-        if disk.f_blocks and free_bytes < MIN_FREE_BYTES + self._writers * self._largest_bytes:
+        if disk.f_blocks and free_bytes < MIN_FREE_BYTES + needed_bytes:
             raise self._full(f"its disk has only {size_text(free_bytes)} free")
         if os.access(self._full_mark, os.F_OK):
             raise self._full(bytes_in(self._full_mark).decode(errors="replace") or "the ring is full")
@@ -268,6 +271,8 @@ class Store:
             if self._listed_at is not None:
                 self._unlisted.update(key for key, _ in entries)
             self._largest_bytes = max(self._largest_bytes, sum(sizes))
+            self._added_bytes += sum(sizes)
+            self._adds += 1
 
     def sync(self) -> None:
         """End an attempt: make its results durable, and let them be sealed. It may raise `CacheFull`."""

@@ -39,7 +39,7 @@ Why it is safe
    turn too, and the reader's position is set back to the row whose turn it is. So a tape is that of a slot.
 2. *A save holds only calls that have had their turn*, like any other.
 3. *No row runs here and elsewhere.* Before an attempt gives up its rest, it reads no further, and all calls
-   have their turn. It gives up no rows for idle slots, since each small fragment would empty a window.
+   have their turn. That leaves places idle, so it gives up rows only if many are left (`window_pace`).
 4. *The limit holds.* At most `in_flight` tries run. An attempt that ends waits for them; a thread that does
    not return ends the process.
 5. *A row is blamed for good only by a try that ran alone.* After a crash, the mark names the oldest running
@@ -79,6 +79,7 @@ from mapreduce.tasks.calls.rate_limits import gate_of
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, released
 from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.calls.window_pace import WindowPace
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 
 if TYPE_CHECKING:
@@ -158,6 +159,7 @@ class Window:
         self.calls = calls
         self.is_idle = False
         self.finished_ahead = 0
+        self.pace = WindowPace(calls.call.in_flight)
         self._caller = caller
         self._limit = limit
         self._place = caller.place_of(calls.call)
@@ -242,6 +244,14 @@ class Window:
         self._is_draining = self._turn is not None and self._turn.state is not _State.READ
         self._is_draining |= bool(self._waiting)
         return not self._is_draining
+
+    def saved_s(self, rows: float) -> float:
+        """Between two calls: return the time that dividing would save, if so many rows await their turn."""
+        if self._limit is not None or self._rows is None:
+            return 0.0
+        now = monotonic()
+        begun = sum(len(call.read) for call in self._waiting)
+        return self.pace.saved_s(rows - begun, now - next((one.began_at for one in self._running), now))
 
     def pass_on(self) -> None:
         """The window is drained, and the remaining rows are for others to compute."""
@@ -427,7 +437,7 @@ class Window:
         if not lookup.missing:
             call.state = _State.DONE
             return False
-        self._cache.prepare_call(lookup.missing)
+        self._cache.prepare_call(lookup.missing, self._held)
         self._sharing.update((key, []) for key in lookup.missing)
         return True
 
@@ -529,6 +539,7 @@ class Window:
         self._leave_place(call, _State.DONE)
         self._caller.note_slow()  # ready results look quick to the tape
         self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
+        self.pace.returned(one.began_at, self._good_until, len(call.read))
         doubted, self._doubted = self._doubted, []
         for other in doubted:
             self._doubt(other)

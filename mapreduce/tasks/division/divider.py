@@ -171,7 +171,8 @@ class Divider(TapedRun):
         return extent._replace(input_share=self._input_share), summary
 
     def _extent(self, begin: SavePoint, end: SavePoint) -> TapeExtent:
-        extent = TapeExtent(begin.row, end.row, end.row, self._multiple, self.taping.pace.row_s)
+        extent = TapeExtent(begin.row, end.row, end.row, self._multiple, self._row_s)
+        extent = extent._replace(is_overlapped=self.window is not None)
         return extent._replace(input_share=self._share_done(), skipped=end.skipped - begin.skipped)
 
     def _share_done(self) -> float:
@@ -241,8 +242,7 @@ class Divider(TapedRun):
             return
         if not self.is_resumable:
             return
-        request, self._put_off = self._put_off, None
-        request = request or (self._request() if pays else take_request(self._setup.request_path))
+        request = self._put_off or (self._request() if pays else take_request(self._setup.request_path))
         if request is not None:
             self._answer(request, row)
 
@@ -263,7 +263,7 @@ class Divider(TapedRun):
         """Go over to `STORED`, unless that does not pay or proves impossible."""
         try:
             row_bytes = 0 if request.hands_over else len(pickle_of_row(row))
-            if not (request.hands_over or self._pays(request, row_bytes)):
+            if not (request.hands_over or self._put_off or self._pays(request, row_bytes)):
                 return
             if not self._is_drained():
                 self._put_off = request
@@ -298,23 +298,24 @@ class Divider(TapedRun):
         taping, pace = self.taping, self.taping.pace
         if self._forcing:
             return self._forcing.ends_after(taping.number - taping.start)
-        if self.window is not None:
-            return False
-        has_pace = pace.is_known or self._keeps_failing
+        has_pace = pace.is_known or self._keeps_failing or self.window is not None
         if not has_pace or 2 * (self._tape.size_bytes + row_bytes) > request.room_bytes:
             return False
-        if self.function.calls.is_cached and pace.row_s < SLOW_ROW_S:  # these rows have stored results
+        if self.function.calls.is_cached and self._row_s < SLOW_ROW_S:  # these rows have stored results
             return False
         now = pace.stalls.without_waits(monotonic())
         share = max(1e-3, self._share_done())
-        left_s = pace.row_s * taping.number * (1 - share) / share
-        # The estimate is blind to a hot key, and to rows of unlike sizes.
-        self._late_at = min(self._late_at, now + left_s)
-        left_s = max(left_s, now - self._late_at)
+        rows_left = taping.number * (1 - share) / share
+        if self.window is not None:
+            left_s = max(0.0, self.window.saved_s(rows_left))
+        else:
+            # The estimate is blind to a hot key, and to rows of unlike sizes.
+            self._late_at = min(self._late_at, now + pace.row_s * rows_left)
+            left_s = max(pace.row_s * rows_left, now - self._late_at)
         reading_s = now - self._began_at - pace.function_s - pace.failed_s
         moving_s = (row_bytes + self._result_bytes()) / request.bytes_per_s
         row_cost_s = 2 * (moving_s + reading_s / max(taping.number, READ_AHEAD_ROWS))
-        saved_s = left_s * (1 - row_cost_s / max(pace.row_s, 1e-9))
+        saved_s = left_s * (1 - row_cost_s / max(self._row_s, 1e-9))
         sending_s = self._tape.size_bytes / request.bytes_per_s
         return saved_s > DIVISION_S + self._setup_s + 2 * reading_s + sending_s
 

@@ -164,6 +164,10 @@ class TapedRun(ABC):
     def _ahead(self, rows: Iterator[Any]) -> Iterator[Any]:
         return rows if self.window is None else self.window.ahead(rows, self.taping.number)
 
+    @property
+    def _row_s(self) -> float:
+        return (self.window and self.window.pace.row_s) or self.taping.pace.row_s
+
     def _is_drained(self) -> bool:
         """Whether no later call has begun. If one has, no more will, and the judge is asked at each row."""
         if self.window is None or self.window.drain():

@@ -38,6 +38,7 @@ from mapreduce.engines.protocol.task_pool import GrantedAttempt, Phase, TaskPool
 from mapreduce.engines.ring.leader.call_retries import CallRetries
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.locality import usual_speed
+from mapreduce.engines.ring.leader.paces import MARGIN
 from mapreduce.engines.ring.leader.permits import Permits
 from mapreduce.engines.ring.leader.recorded_tapes import RecordedTapes
 from mapreduce.engines.ring.leader.suitability import Suitability
@@ -161,21 +162,32 @@ class FragmentGrants:
                 self.divisions.abandon(task)
                 self.divisions.review(task)
         claiming = [peer for peer in self.peers if peer.wants_any and self.pool.suspended]
-        for peer in sorted(claiming, key=lambda peer: (not peer.idle, peer.pace, peer.node)):
-            items: list[GrantItem] = []
-            room = max(self._free_slots(peer), _unused_share(peer))
-            for _ in range(min(room, self.permits.free_for(peer))):
-                chosen = (
-                    self.divisions.next_fragment(slots, partial(self._retry_s, peer, now))
-                    or self.divisions.next_fragment(slots, partial(self._fetch_s, peer, now))
-                    or self._backup(peer, now)
+        claiming.sort(key=lambda peer: (not peer.idle, peer.pace, peer.node))
+        # A rival may refuse its part of the permits, so a second round has none.
+        for is_spread in (True, False) if self.permits.limit else (False,):
+            for peer in claiming:
+                rivals = (
+                    one for one in claiming if is_spread and one.idle and one.pace <= peer.pace + MARGIN
                 )
-                if chosen is None:
-                    break
-                items.append(self._grant(peer, *chosen, now))
-            if items:
-                grants.append((peer, peer.granted(len(items)), items))
+                room = max(self._free_slots(peer), _unused_share(peer))
+                if items := self._fragments_for(
+                    peer, min(room, self.permits.free_for(peer, rivals)), slots, now
+                ):
+                    grants.append((peer, peer.granted(len(items)), items))
         return grants
+
+    def _fragments_for(self, peer: PeerState, most: int, slots: int, now: float) -> list[GrantItem]:
+        items = []
+        for _ in range(most):
+            chosen = (
+                self.divisions.next_fragment(slots, partial(self._retry_s, peer, now))
+                or self.divisions.next_fragment(slots, partial(self._fetch_s, peer, now))
+                or self._backup(peer, now)
+            )
+            if chosen is None:
+                break
+            items.append(self._grant(peer, *chosen, now))
+        return items
 
     def requests(self, now: float) -> list[tuple[NodeId, AskRest]]:
         """Ask for the rest of running attempts, if slots are still idle after `grants`."""

@@ -49,6 +49,7 @@ from mapreduce.engines.ring.leader.suitability import Suitability
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
+from mapreduce.fragments import TapeExtent
 from membership.view import NodeId
 
 __all__ = ["Addressed", "Grants", "Messages"]
@@ -101,7 +102,7 @@ class Grants:
         self._config = config
         self._stragglers = Stragglers(pool, peers, suitability.may_run, self._locality, config)
         self._paces = Paces(peers, config, now)
-        self._steal_at = -inf
+        self._steal_at = self._spread_until = -inf
         self._claimed: dict[NodeId, set[int]] = {}
         self.begin([], now)
 
@@ -123,6 +124,8 @@ class Grants:
         if local_homes:
             self._pool.rehome(local_homes)
         self._locality.began_at = now
+        if self._permits.limit and self._reducers is None:
+            self._spread_until = now + self._config.retry_s
         if self._reducers is not None:
             self._reducers.begin(now)
         if any(isinstance(piece, Piece) for piece in self._inputs):
@@ -137,6 +140,11 @@ class Grants:
         for beaten in self._pool.of_task(attempt.task):
             if now - beaten.begun_at > result.took_s and not beaten.awaits_link:
                 self._paces.took(beaten.worker, now - beaten.begun_at)
+
+    def divided(self, worker: NodeId, tape: TapeExtent) -> None:
+        """A task's own attempt has given up its rest. With few permits, that should go to faster workers."""
+        if tape.is_overlapped and tape.input_share:
+            self._paces.took(worker, tape.row_s * tape.rest_stop / tape.input_share)
 
     # -- claims --------------------------------------------------------------------------------------------
 
@@ -191,7 +199,13 @@ class Grants:
         fair = ceil(self._pool.waiting_count / len(self._workers))
         if peer.node in self._eligible.slow:
             fair = min(fair, self._suitability.weak_links.most(peer))
-        return max(0, min(peer.room_left, fair, self._permits.free_for(peer), MAX_GRANT_ITEMS))
+        permits = self._permits.free_for(peer, self._rivals(), self._pool.waiting_count)
+        return max(0, min(peer.room_left, fair, permits, MAX_GRANT_ITEMS))
+
+    def _rivals(self) -> list[PeerState]:
+        """While the first permits are spread: return the workers with idle slots, or without a claim."""
+        workers = self._workers - self._eligible.slow if self._spread_until > 0 else ()
+        return [one for one in self._peers if one.node in workers and (one.idle or not one.wants_any)]
 
     def _suiting(self, peer: PeerState, now: float) -> Callable[[int], bool]:
         """Return a test of whether a worker may have a task, and no faster one should have it."""
@@ -276,6 +290,7 @@ class Grants:
             self._suitability.rests.next_deadline,
             self._streak.next_deadline,
             steal_at,
+            self._spread_until if self._spread_until > 0 else inf,
             inf if self._reducers is None else self._reducers.due_at,
         )
 
@@ -290,6 +305,9 @@ class Grants:
         if now >= self._steal_at:
             resumed |= self._steal_at > 0
             self._steal_at = -inf
+        if now >= self._spread_until > 0:
+            resumed = True
+            self._spread_until = -inf
         if now >= self._paces.due_at:
             resumed = True
             self._paces.due_at = inf
@@ -307,7 +325,8 @@ class Grants:
             messages += self.revoke_queued(now)
         if self._fragments.is_in_use:
             messages += [self._message(*grant) for grant in self._fragments.grants(now)]
-            messages += self._fragments.requests(now)
+            is_spreading = self._spread_until > 0 and self._pool.waiting_count  # the free permits have work
+            messages += [] if is_spreading else self._fragments.requests(now)
         return messages + (self._back_up(now) if may_back_up else [])
 
     def tick(self, now: float) -> Messages:

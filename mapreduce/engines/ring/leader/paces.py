@@ -23,7 +23,7 @@ from mapreduce.engines.protocol.messages import MAX_PACE
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from membership.view import NodeId
 
-__all__ = ["Paces"]
+__all__ = ["MARGIN", "Paces"]
 
 MARGIN = log(1.25)  # a smaller difference may be chance, and does not pay for fetching a task's input
 

@@ -6,6 +6,9 @@ worker may still run it. So permits outlast stages, and follow only what the wor
 A worker gets permits only for slots that the job may use now, since an attempt in a queue would keep its
 permit from an idle peer. One that waits behind another job is moved as usual (`stragglers`).
 
+Attempts of a limited step may run for hours, so its permits are *spread*: a worker leaves its rivals their
+part of the free ones. At a stage's start those are all workers, since the first to claim would get them all.
+
 Why it is safe
 --------------
 1. Each grant of a task, fragment or backup takes a free permit.
@@ -19,6 +22,7 @@ Why it is safe
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf
@@ -79,14 +83,27 @@ class Permits:
             return UNLIMITED
         return 0 if self._unheard else max(0, self.limit - len(self._held))
 
-    def free_for(self, peer: PeerState) -> int:
-        """How many of them may go to this worker."""
+    def free_for(self, peer: PeerState, rivals: Iterable[PeerState] = (), wanted: int = UNLIMITED) -> int:
+        """How many of them may go to this worker.
+
+        Args:
+            rivals: It gets none that would put it ahead of these by more than one, if they could use it.
+            wanted: All of them together have work for only so many.
+        """
         if not self.limit:
             return UNLIMITED
-        held = sum(permit.worker == peer.node for permit in self._held.values())
+        held = Counter(permit.worker for permit in self._held.values())
         # A worker claims its job's share of the slots, and at least one more attempt to queue.
         usable = max(peer.idle, peer.room_left - 1)
-        return max(0, min(self.free, usable, peer.slots - held))
+        most = max(0, min(self.free, usable, peer.slots - held[peer.node]))
+        others = [(held[one.node], one.slots) for one in rivals if one is not peer]
+
+        def left_to_rivals(level: int) -> int:
+            return sum(max(0, min(level, slots) - theirs) for theirs, slots in others)
+
+        while others and most and most + left_to_rivals(held[peer.node] + most - 1) > min(self.free, wanted):
+            most -= 1
+        return most
 
     def is_held_by(self, attempt: int) -> bool:
         """Whether an attempt has one."""

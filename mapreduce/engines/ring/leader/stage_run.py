@@ -501,6 +501,7 @@ class StageRun:
             self._retries.taped(worker, item.task, item.result.tape.extent, now)
             if not item.saved_by:
                 self._count_taped(item, holders)
+                self.grants.divided(worker, item.result.tape.extent)
                 self._let_go(worker, number)
             messages.append(self.settled(worker, [number]))
         messages += [self._discard(attempt) for attempt in useless if attempt.number not in proposed]

@@ -136,7 +136,7 @@ def _shares(step: Step, call: Call, facts: Facts, tasks: int | None) -> int:
         slots = min(slots or call.concurrency, call.concurrency)
     if engine.is_local and not call.overlap:  # its workers take turns, so an idle share is not lost
         return slots
-    if tasks is not None and call.overlap:  # its tasks are never divided
+    if tasks is not None and call.overlap:  # dividing its tasks leaves calls idle for a while
         slots = min(slots, tasks // TASKS_PER_SHARE)
     elif tasks is not None and not _is_divided(step, facts):
         slots = min(slots, tasks)
