@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import signal
+import time
+from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from tools.chaos.table.program import ALLOCATE, CRASH, GO
+from tools.chaos.table.program import ALLOCATE, CONCURRENCY, CRASH, GO
 from tools.chaos.table.ring import FIRST
 from tools.chaos.table.trial import HOLD, Attempt, Trial, Wrong
 
@@ -13,6 +16,7 @@ __all__ = ["COLUMNS", "Column", "Missed"]
 
 BEFORE_FAULT = 4  # attempts
 WHILE_FULL = 4
+RETURN_S = 5.0
 DAMAGE = b"XXXXXXXX"
 
 
@@ -54,13 +58,24 @@ class _Midway:
             raise Wrong(f"items {sorted(wasted)} ran again, although their results were safe")
         return f"{len(earlier & later)} ran again, none of the {len(self._safe)} safe ones"
 
+    def check_calls(self) -> str:
+        """Like `check_repeats`. With shares, only the items that have begun on the victim may begin again."""
+        attempts = self._trial.attempts
+        calls = Counter(attempt.item for attempt in attempts)
+        of_victim = {attempt.item for attempt in attempts if attempt.host == self.victim}
+        if self._trial.way.has_shares and len(attempts) - len(calls) > len(of_victim):
+            raise Wrong(
+                f"{len(attempts)} calls for {len(calls)} items, of which {self.victim} had {len(of_victim)}"
+            )
+        return f"{len(attempts)} calls; {self.check_repeats()}"
+
 
 def _kill(trial: Trial) -> str:
     midway = _Midway(trial)
     trial.ring.kill(midway.victim)
     trial.finish()
     trial.until("the peer is declared dead", lambda: trial.ring.is_missed(midway.victim))
-    return f"{midway.victim} died during an item; {midway.check_repeats()}"
+    return f"{midway.victim} died during an item; {midway.check_calls()}"
 
 
 def _cut(trial: Trial) -> str:
@@ -68,7 +83,24 @@ def _cut(trial: Trial) -> str:
     trial.ring.hosts.cut_off(trial.ring.machines[midway.victim])
     trial.finish()
     trial.until("the peer is declared dead", lambda: trial.ring.is_missed(midway.victim))
-    return f"{midway.victim} fell silent during an item; {midway.check_repeats()}"
+    return f"{midway.victim} fell silent during an item; {midway.check_calls()}"
+
+
+def _pause(trial: Trial) -> str:
+    midway = _Midway(trial)
+    ring, victim = trial.ring, midway.victim
+    ring.signal(victim, signal.SIGSTOP)
+    trial.until("the peer is declared dead", lambda: ring.is_missed(victim))
+    if trial.way.has_shares:
+        trial.until("others have taken its shares", lambda: len(trial.held()) > CONCURRENCY)
+    ring.signal(victim, signal.SIGCONT)
+    returned_at = time.monotonic()
+    if trial.way.has_shares:
+        trial.until("the limit holds again", lambda: len(trial.held()) <= CONCURRENCY)
+        if (took_s := time.monotonic() - returned_at) > RETURN_S:
+            raise Wrong(f"more than {CONCURRENCY} calls ran until {took_s:.0f} s after the return")
+    trial.finish()
+    return f"{victim} paused during an item, and returned; {midway.check_calls()}"
 
 
 def _lose_all(trial: Trial) -> str:
@@ -123,14 +155,15 @@ def _fill_disk(trial: Trial) -> str:
     trial.rule = _first(allowed)
     trial.ring.free_disk(victim)
     trial.until("the mark is gone", trial.ring.is_whole)
-    if not trial.way.is_launched:  # a script that cannot store a result fails its calls, and starts again
+    # A script that cannot store a result fails its calls, and starts again. A share that has moved stays.
+    if not (trial.way.is_launched or trial.way.has_shares):
         begun = len(trial.attempts)
         trial.rule = lambda attempt: GO if attempt.host == victim else HOLD
         trial.until(
             "the peer gets work again", lambda: victim in [one.host for one in trial.attempts[begun:]]
         )
     trial.finish()
-    return f"{victim} was full, and recovered; {midway.check_repeats()}"
+    return f"{victim} was full, and recovered; {midway.check_calls()}"
 
 
 def _damage_copies(trial: Trial) -> str:
@@ -171,6 +204,7 @@ class Column:
 COLUMNS = {
     "kill": Column(_kill),
     "cut": Column(_cut),
+    "pause": Column(_pause, slots=2),
     "all-lost": Column(_lose_all),
     "killer": Column(_kill_workers),
     "small": Column(_lack_memory, first_memory="256M"),

@@ -14,7 +14,9 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 SCRIPT = "script"  # in place of a number, it tells where a detached script runs
 GO = "go"
@@ -22,6 +24,7 @@ CRASH = "crash"
 ALLOCATE = "allocate"
 ALLOCATED_BYTES = 400 << 20
 ITEM_S = 0.15  # quicker calls would share a batch
+CONCURRENCY = 6
 
 
 def work(line: str) -> str:
@@ -78,6 +81,31 @@ def dataset() -> None:
         pairs = ringreduce.read("in").map(work).map(lambda result: (int(result[:2]) % 4, [result]))
         for _, results in pairs.reduce_by_key(lambda some, more: some + more, partitions=2).collect():
             print(*results, sep="\n")
+
+
+def threads() -> None:
+    """Make the calls in threads, with a new cache."""
+    _waiting(work, threads=True)
+
+
+def awaited() -> None:
+    """Make them on event loops."""
+    _waiting(work_awaited)
+
+
+async def work_awaited(line: str) -> str:
+    """Do what `work` does, without blocking the loop."""
+    import asyncio
+
+    return await asyncio.to_thread(work, line)
+
+
+def _waiting(function: Callable[[str], Any], *, threads: bool = False) -> None:
+    import ringreduce
+
+    cache = f"digests-{time.time_ns()}"
+    results = ringreduce.read("in").map(function, threads=threads, concurrency=CONCURRENCY, cache=cache)
+    print(*results.collect(), sep="\n")
 
 
 def command(source: str, target: str) -> None:

@@ -85,6 +85,11 @@ class Ring:
         """Kill a peer with its workers."""
         kill_tree(self._peers.pop(name))
 
+    def signal(self, name: str, number: int) -> None:
+        """Send a signal to a peer and its workers."""
+        pid = self._peers[name].pid
+        process_faults.signal_all([pid, *proc.descendants(pid)], number)
+
     def kill_all(self, *, data_to: Path | None = None) -> None:
         """Kill all peers at one moment. With `data_to`, their data moves there, and they start empty."""
         for peer in self._peers.values():

@@ -20,6 +20,7 @@ class Way:
         is_launched: the script runs on a peer, and saves checkpoints on the ring.
         is_spread: the items run on all peers.
         is_mounted: the inputs are read-only paths, so peers keep them in a cache of their own.
+        has_shares: a few long tasks make the calls, at most `CONCURRENCY` at once.
     """
 
     words: tuple[str, ...]
@@ -28,6 +29,7 @@ class Way:
     is_launched: bool = False
     is_spread: bool = True
     is_mounted: bool = False
+    has_shares: bool = False
 
 
 _COMMAND = shlex.quote(sys.executable) + " -IS program.py command {} {out}/{/}"
@@ -36,6 +38,8 @@ WAYS = {
     "kept": Way(words=("program.py", "kept")),
     "readonly": Way(words=("program.py", "readonly"), is_mounted=True),
     "dataset": Way(words=("program.py", "dataset"), delivers_early=False),
+    "threads": Way(words=("program.py", "threads"), delivers_early=False, has_shares=True),
+    "async": Way(words=("program.py", "awaited"), delivers_early=False, has_shares=True),
     "each": Way(words=("-m", "p2p.cli", "each", _COMMAND, "in", "-o", "out"), folder="out"),
     "launch": Way(
         words=("-m", "p2p.cli", "launch", "--input=in", "--share=done", "-o", "out", "program.py", "script"),

@@ -89,3 +89,10 @@ def test_fragments_cover_each_row_once_within_the_bound_on_tapes(seed, monkeypat
     replayed = [task.tapes[number] for number in task.divisions.tapes_of(0)]
     assert [tape.start for tape in replayed] + [rows] == [0] + [tape.stop for tape in replayed]
     assert len(replayed) == len(task.tapes) <= 60 + 4
+
+
+def test_idle_slots_take_all_rows_of_overlapping_calls_at_once():
+    task = Divided(TapeExtent(0, 0, 1_200, row_s=1.0, is_overlapped=True))
+    assert [task.grant(slots=4).fragment[:2] for _ in range(4)] == [
+        (n, n + 300) for n in range(0, 1_200, 300)
+    ]

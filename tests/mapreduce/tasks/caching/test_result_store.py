@@ -301,6 +301,20 @@ def test_no_call_begins_without_room_for_a_result_like_the_last(
         store.reserve()
 
 
+def test_calls_in_flight_need_room_for_results_of_the_usual_size(
+    cache: Cache, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    disk = SimpleNamespace(f_bavail=result_store.MIN_FREE_BYTES + 50_000, f_frsize=1, f_blocks=1 << 30)
+    monkeypatch.setattr(os, "fstatvfs", lambda _: disk)
+    monkeypatch.setattr(os, "cpu_count", lambda: 1)
+    store = cache.store()
+    for row, size in enumerate((100, 1_900)):
+        store.add([(key(row), bytes(size))])
+    store.reserve(in_flight=48)
+    with pytest.raises(CacheFull, match="its disk has only"):
+        store.reserve(in_flight=49)
+
+
 def test_a_result_that_no_table_could_hold_is_refused(cache: Cache, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(result_store, "MAX_RESULT_BYTES", 5)
     with pytest.raises(CacheFull, match="return its path") as raised:

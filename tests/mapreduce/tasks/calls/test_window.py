@@ -5,16 +5,19 @@ import gzip
 import threading
 from collections import Counter
 from dataclasses import replace
+from itertools import chain, repeat
 from types import SimpleNamespace
 
 import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
+from mapreduce.fragments import RestRequest
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
 from mapreduce.tasks.calls import rate_limits, retry_rule, statuses, window
 from mapreduce.tasks.calls.window import Window
-from mapreduce.tasks.division import taping
+from mapreduce.tasks.calls.window_pace import WindowPace
+from mapreduce.tasks.division import divider, fragment_run, pace, taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from mapreduce.tasks.division.taped_run import TapedRun
 
@@ -401,6 +404,39 @@ def test_quick_results_are_still_saved(service, monkeypatch):
 
     assert service.threaded(call, service.rows(range(300))).count() == 300
     assert min(service.repeated()) == 290
+
+
+def ask_for_the_rest(monkeypatch, savings):
+    """Slots are always idle. Return the rows that windows see left; `savings` has their answers."""
+    left = []
+
+    def saved_s(_pace, rows, _oldest_s):
+        left.append(rows)
+        return next(savings)
+
+    monkeypatch.setattr(pace, "LOOK_EVERY_S", 0.0)
+    monkeypatch.setattr(WindowPace, "saved_s", saved_s)
+    monkeypatch.setattr(WindowPace, "row_s", 1.0)
+    for module in (divider, fragment_run):
+        monkeypatch.setattr(module, "take_request", lambda *_, **__: RestRequest(1 << 30, 1 << 30))
+    return left
+
+
+@pytest.mark.parametrize(("savings", "attempts"), [([], 0), ([1e3] * 2, 2), ([1e3] * 999, 3)])
+def test_a_free_share_gets_rows_only_if_that_saves_time(service, tapes, monkeypatch, savings, attempts):
+    left = ask_for_the_rest(monkeypatch, chain(savings, repeat(0.0)))
+    assert service.threaded(lambda number, _: number).collect() == NUMBERS
+    assert (min(3, len(tapes)), service.repeated()) == (attempts, {})
+    assert all(one.tape.is_overlapped and one.tape.row_s == 1.0 for one in tapes[:1])
+    assert all(rows < 1.5 * ROWS for rows in left)
+
+
+def test_rows_whose_calls_have_begun_are_not_left(service, monkeypatch):
+    left = ask_for_the_rest(monkeypatch, repeat(0.0))
+    rows = service.rows(f"{number:03}" for number in range(200))
+    call = service.threaded(lambda number, _: service.wait_until(lambda: number or service.is_stalled), rows)
+    call.collect()
+    assert left[0] == pytest.approx(200 - 4 * window.CALLS_PER_PLACE, abs=20)
 
 
 def test_a_divided_task_passes_no_row_twice(service, tapes, monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from random import Random
@@ -9,6 +10,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec.structs import replace
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
@@ -16,7 +18,7 @@ from mapreduce.engines.protocol.record import Failure
 from mapreduce.engines.ring.leader.permits import Permits
 from membership.view import NodeId
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm
-from tests.mapreduce.fake_swarm import Peer, node, output_of, plan, plan_with, step
+from tests.mapreduce.fake_swarm import Outcome, Peer, changed, node, output_of, plan, plan_with, step
 
 OTHER = "1" * 32
 NO_STAGE = 9
@@ -90,6 +92,51 @@ def test_no_permit_waits_in_the_queue_of_a_full_peer() -> None:
     swarm.limited(3, tasks=30)
     swarm.run_for(0.1)
     assert len(swarm.running()) == 3
+
+
+@pytest.mark.parametrize(("late_s", "counts"), [(0.3, [1, 1, 2]), (30.0, [2, 2])])
+def test_the_first_permits_wait_briefly_for_each_worker(late_s: float, counts: list[int]) -> None:
+    swarm = CountingSwarm(3, slots=4)
+    swarm.task_s = 60.0
+    swarm.delay_s = lambda sender, _to, message: late_s * (sender == node(2) and isinstance(message, m.Claim))
+    swarm.limited(4, tasks=4)
+    swarm.run_for(1.2)
+    assert sorted(Counter(swarm.running()).values()) == counts
+
+
+def test_no_task_is_divided_for_a_permit_that_waits_for_its_worker() -> None:
+    swarm = CountingSwarm(3, slow_stage=0, slots=4)
+    swarm.delay_s = lambda sender, _to, message: 0.9 * (sender == node(2) and isinstance(message, m.Claim))
+    swarm.limited(3, tasks=3)
+    swarm.run_for(3.0)
+    assert (len(set(swarm.running())), swarm.tapes()) == (3, [])
+
+
+class UnlikeSwarm(CountingSwarm):
+    """Its calls overlap, and take five times as long on the last peer."""
+
+    def _duration(self, order: e.RunTask, worker: NodeId) -> float:
+        return super()._duration(order, worker) * (5 if worker == node(2) else 1)
+
+    def _one(self, name: NodeId, peer: Peer, effect: object) -> None:
+        if isinstance(effect, e.RequestRest):
+            self._began_at[effect.attempt] = self.now - self.rows * ROW_S / 5
+        super()._one(name, peer, effect)
+
+    def _outcome(self, order: e.RunTask, worker: NodeId) -> Outcome:
+        output: Any = super()._outcome(order, worker)
+        if (tape := output.result.tape) is None:
+            return changed(output, took_s=self._duration(order, worker))
+        return changed(output, tape=replace(tape, row_s=5 * ROW_S, is_overlapped=True))
+
+
+def test_the_rows_of_a_slow_worker_go_to_all_faster_ones() -> None:
+    swarm = UnlikeSwarm(3, slow_stage=0, rows=100, slots=4)
+    swarm.delay_s = lambda sender, _to, _message: 0.01 * (sender == node(2))
+    swarm.limited(4, tasks=4)
+    swarm.run_until(lambda: bool(swarm.tapes()))
+    swarm.run_for(1.0)
+    assert Counter(swarm.running()) == {node(0): 2, node(1): 2}
 
 
 def test_another_job_gets_the_other_slots() -> None:
