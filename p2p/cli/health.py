@@ -39,8 +39,8 @@ def health(live: bool, min_peers: int, format: str, **where_to: Any) -> int:
     They do not change the exit code.
     """
     from p2p.client.host_names import missing_text
-    from p2p.client.shortfall import ring_warnings, room_warnings, shortfall_fields
-    from p2p.client.space import shortage, space_of, what_to_free
+    from p2p.client.shortfall import ring_warnings, shortfall_fields
+    from p2p.client.space import room_warnings, shortage, space_of, what_to_free
     from p2p.errors import NoPeerReached
 
     with Where(**where_to).ring_client() as client:

@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks, why_broken
-from mapreduce.engines.ring.replicas.placement import FAILING, FULL
 from mapreduce.system.plain_text import counted, left_text, some_of
 from p2p.messages.keys import NAMES_LOST, NAMES_META
 from p2p.messages.shortfall import lost_names_text
@@ -26,7 +25,6 @@ __all__ = [
     "disk_warnings",
     "job_warnings",
     "ring_warnings",
-    "room_warnings",
     "shortfall_fields",
     "summary",
 ]
@@ -50,20 +48,6 @@ def disk_warnings(members: Iterable[Member]) -> list[str]:
         " stop the peer and replace the disk"
         for node, why in broken_disks(members).items()
     ]
-
-
-def room_warnings(members: Iterable[Member]) -> list[str]:
-    """Name the peers whose disks are full, or fail their writes."""
-    lines = []
-    for member in members:
-        marks = dict(member.meta) if member.status.in_ring and not why_broken(member) else {}
-        if FAILING in marks:
-            lines.append(f"peer {member.id} cannot write to its disk ({marks[FAILING]}): check that disk")
-        elif FULL in marks:
-            lines.append(
-                f"peer {member.id} has a nearly full disk: 'ringreduce df' shows what takes the space"
-            )
-    return lines
 
 
 def ring_warnings(answer: MembersAre) -> list[str]:

@@ -9,7 +9,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from mapreduce.engines.ring.replicas.placement import can_hold, lacks_room
+from mapreduce.engines.ring.replicas.broken_disks import why_broken
+from mapreduce.engines.ring.replicas.placement import FAILING, FULL, can_hold, lacks_room
 from mapreduce.plan import DEFAULT_REPLICAS
 from mapreduce.system.plain_text import size_text
 from membership.view import Member, Status
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from p2p.client.job_client import JobClient
     from p2p.messages.jobs import JobRow
 
-__all__ = ["KINDS", "PeerSpace", "largest_jobs", "shortage", "space_of", "what_to_free"]
+__all__ = ["KINDS", "PeerSpace", "largest_jobs", "room_warnings", "shortage", "space_of", "what_to_free"]
 
 KINDS = ("files", "results", "spare", "free")
 MAX_JOBS = 10
@@ -83,6 +84,20 @@ def shortage(members: Sequence[Member]) -> str:
     if holders:
         return "only one peer has room, so new files and results get a single copy"
     return "no peer has room, so the ring refuses files, and all but small jobs fail"
+
+
+def room_warnings(members: Sequence[Member]) -> list[str]:
+    """Name the peers whose disks are full, or fail their writes."""
+    lines = []
+    for member in members:
+        marks = dict(member.meta) if member.status.in_ring and not why_broken(member) else {}
+        if FAILING in marks:
+            lines.append(f"peer {member.id} cannot write to its disk ({marks[FAILING]}): check that disk")
+        elif FULL in marks:
+            lines.append(
+                f"peer {member.id} has a nearly full disk: 'ringreduce df' shows what takes the space"
+            )
+    return lines
 
 
 def what_to_free(peers: Sequence[PeerSpace]) -> str:

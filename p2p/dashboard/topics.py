@@ -27,7 +27,8 @@ from membership.ring import Ring
 from membership.ring_types import CIRCLE
 from membership.view import Member, View
 from p2p.client.job_client import JobUnknown
-from p2p.client.shortfall import job_warnings, ring_warnings, room_warnings
+from p2p.client.shortfall import job_warnings, ring_warnings
+from p2p.client.space import room_warnings
 from p2p.client.traces import LogCursor, TraceClient
 from p2p.dashboard.observer import Observer, ObservingClient
 from p2p.errors import PeerError

@@ -38,10 +38,12 @@ class ListedJobs:
         self._add(OTHERS_JOB, "count" + mark_of(RUNNING))
         self._add(PLAIN_JOB, "count")
 
-    def jobs(self, prefix: str = "") -> SimpleNamespace:
-        return SimpleNamespace(jobs=[view for job, view in self.views.items() if job.startswith(prefix)])
+    def jobs(self, prefix: str = "", *, with_expired: bool = False) -> SimpleNamespace:
+        found = (view for job, view in self.views.items() if job.startswith(prefix))
+        return SimpleNamespace(jobs=[view for view in found if with_expired or not view.is_expired])
 
     def view(self, job: str) -> SimpleNamespace:
+        assert not self.views[job].is_expired
         return self.views[job]
 
     def release(self, job: str, **_how: bool) -> None:
@@ -52,7 +54,9 @@ class ListedJobs:
 
     def _add(self, job: str, name: str, step: str = "words", state: JobStatus = JobStatus.COMMITTED) -> None:
         stages = [SimpleNamespace(name=f"map {step}")]
-        self.views[job] = SimpleNamespace(job=job, name=name, state=state, task_folder=None, stages=stages)
+        self.views[job] = SimpleNamespace(
+            job=job, name=name, state=state, task_folder=None, stages=stages, is_expired=False
+        )
 
 
 @pytest.fixture
@@ -138,3 +142,10 @@ def test_rm_drops_the_result_of_an_ended_script_unless_a_file_has_that_name(
         assert ringreduce("rm", job, **where).returncode == 0
         assert ringreduce("ls", ".launches/", "--format", "json", **where).stdout.strip() == "[]"
     assert Path("report.txt").read_text() == "PATIENT-0042"
+
+
+def test_an_expired_failure_leaves_the_list(client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(removing, "POLL_S", 0.0)
+    client.views[PLAIN_JOB].is_expired = True
+    removing.remove_job(client, removing.ended_job(client, PLAIN_JOB[:8]))
+    assert PLAIN_JOB not in client.views

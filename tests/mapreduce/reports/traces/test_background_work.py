@@ -42,7 +42,7 @@ def test_finalizers_do_not_run_in_a_sampling_thread(thread: str, monkeypatch: py
     monkeypatch.setattr(sampler, "REPORT_INTERVAL_S", 0.001)
     monkeypatch.setattr(stack_readers, "_native", None)
     if thread == "reading":
-        monkeypatch.setattr(stack_readers, "_walk", allocate)
+        monkeypatch.setattr(stack_readers, "walk", allocate)
     found = sampler.Sampler()
     try:
         found.begin(allocate if thread == "reporting" else lambda: None)  # type: ignore[arg-type]

@@ -209,7 +209,7 @@ async def wait_on_the_loop(flag: str) -> None:
 )
 def test_calls_that_overlap_show_their_own_lines(function: Any, options: Any, tmp_path: Path) -> None:
     def end_once_shown(progress: Progress) -> None:
-        if any(__file__.endswith(one.live.line.rpartition(":")[0] or "?") for one in progress.running):
+        if any(__file__.endswith(one.live.line.rpartition(":")[0] or "?") for one in progress.tasks):
             flag.touch()
 
     flag = tmp_path / "flag"
