@@ -63,6 +63,7 @@ from mapreduce.engines.ring.leader.leader_counts import LeaderCounts, note_chose
 from mapreduce.engines.ring.leader.locality import Locate, nowhere
 from mapreduce.engines.ring.leader.openings import warnings_of
 from mapreduce.engines.ring.leader.outbox import Outbox
+from mapreduce.engines.ring.leader.own_absence import OwnAbsence
 from mapreduce.engines.ring.leader.peer_deaths import PeerDeaths
 from mapreduce.engines.ring.leader.proposals import Proposals
 from mapreduce.engines.ring.leader.room_forecast import NOTHING_STORED, RoomForecast, StoredInputs
@@ -156,6 +157,7 @@ class Leader:
             me, token, self._graph, self._tracker, self._counts, config, wall_offset_s
         )
         self._limit = RuntimeLimit(plan.max_runtime_s)
+        self._own_absence = OwnAbsence(config)
         self._disks = Disks(view)
         self._room = RoomWatch(config.room_wait_s)
         self._forecast = RoomForecast(self._graph, stored)
@@ -285,6 +287,7 @@ class Leader:
         if proposal is None or record.token != self._token:
             return []
         self.journal.at_s = now + self._out.wall_offset_s
+        self._own_absence.chosen(now)
         note_chosen(self.journal, proposal, self._plan, record)
         if record.began_at_s and not before.began_at_s:
             self._limit.begin(now)
@@ -356,7 +359,11 @@ class Leader:
             self._ask_inventories(now)
             for source, order in self._tracker.copies.unanswered(now):
                 self._out.send(source, replace(order, ballot=self.record.ballot))
-            if self._stage.run is not None and self._may_grant:
+            if (
+                self._stage.run is not None
+                and self._may_grant
+                and not self._may_be_away(self._stage.run, now)
+            ):
                 self._deaths.note_silent(self._peers, self._stage.run, now - self._config.lease_s)
                 self._out.send_all(self._stage.run.tick(now))
                 self._check_room(self._stage.run, now)
@@ -531,6 +538,10 @@ class Leader:
         decided = self._proposals.final_change is not None
         return self.phase is LeaderPhase.RUNNING and not self._quorum_missing and not decided
 
+    def _may_be_away(self, run: StageRun, now: float) -> bool:
+        may_double = run.grants.has_backups and not self._stage.permits.limit
+        return not may_double and self._own_absence.is_possible(run.pool, now)
+
     def _advance(self, now: float) -> None:
         """Do whatever has become possible. Called after every input."""
         if self.phase is LeaderPhase.GATHERING and self._inventories.has_gathered(self._view, now):
@@ -600,7 +611,7 @@ class Leader:
             self._targets_view,
             losses,
             now,
-            is_urgent=takes_over or is_urgent,
+            is_urgent=takes_over or is_urgent or self._own_absence.needs_proposal,
             deaths=deaths,
         )
         if proposal is not None:

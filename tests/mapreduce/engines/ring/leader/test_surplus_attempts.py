@@ -110,6 +110,24 @@ def test_a_new_leader_ends_one_of_two_attempts_that_it_has_not_granted() -> None
     assert list(swarm.running()) == [old]
 
 
+@pytest.mark.parametrize("options", [{}, {"backups": True, "map_concurrency": 2}])
+def test_a_leader_that_is_cut_off_grants_no_task_again(options: dict[str, Any]) -> None:
+    swarm = CutSwarm(tasks=2, **options)
+    before = swarm.running()
+    swarm.lead(JOB, int(next(name for name in swarm.peers if name not in before.values())[1:]))
+    swarm.run_for(3.0)
+    swarm.away, swarm.quorum = {swarm.leads[JOB]}, False
+    swarm.run_for(20.0)
+    assert swarm.running() == before
+
+
+def test_the_task_of_a_silent_worker_waits_no_longer_than_its_lease() -> None:
+    swarm = CutSwarm()
+    swarm.run_for(10.0)
+    old, new = swarm.cut(swarm.config.lease_s + swarm.config.beat_s)
+    assert old != new
+
+
 def test_a_lost_revocation_is_repeated_although_its_attempt_is_ahead_by_then() -> None:
     swarm = CutSwarm()
     old, new = swarm.cut(8.0)
