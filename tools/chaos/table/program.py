@@ -36,7 +36,7 @@ def work(line: str) -> str:
         order = connection.recv(100).decode()
         if order == CRASH:  # as a wheel does that needs instructions which this CPU lacks
             resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-            os.kill(os.getpid(), signal.SIGILL)
+            signal.raise_signal(signal.SIGILL)
         if order == ALLOCATE:
             bytes(ALLOCATED_BYTES)
         connection.sendall(b"passed")
