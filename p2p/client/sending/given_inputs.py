@@ -38,6 +38,7 @@ from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
 from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
+from mapreduce.plan import DEFAULT_REPLICAS
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_on_peers, is_ring
 from mapreduce.records.inputs.split_planning import InputSource, expand
@@ -282,7 +283,7 @@ class GivenInputs:
         if self._may_send_later(job):
             from p2p.client.sending.upload import Upload
 
-            replicas = self._options["replicas"]
+            replicas = self._options["replicas"] or DEFAULT_REPLICAS
             draft.upload = Upload(
                 self._client, job_id, draft.blobs, replicas, self._on_progress, draft.mapped
             )
@@ -308,7 +309,8 @@ class GivenInputs:
         spec = spec_of(job, code, sources, self._options, self.side_inputs)
         awaits = awaits_reader(self._options) and not spec.plan.is_carrier
         plan = replace(spec.plan, may_yield=may_yield(job, self._options), awaits_reader=awaits)
-        spec = replace(spec, plan=plan)
+        lists_failure = self._options["ttl_s"] is None and not plan.is_carrier
+        spec = replace(spec, plan=replace(plan, lists_failure=lists_failure))
         if self.ring is not None:
             spec = self.ring.anchored(spec)
         if self.peers is not None:
