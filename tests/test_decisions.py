@@ -92,6 +92,7 @@ MAY_READ_WORDS = {
     "mapreduce.errors": "`read_cause`: records of 0.5 have no code",
     "mapreduce.engines.kept.reuse_planning": "the labels of a step's ingredients are stored keys",
     "mapreduce.extensions.calls.call_mapper": "the tag of a status line that carries data",
+    "mapreduce.fallback_counts": "the names of its own counters",
     "mapreduce.system.excerpts": "its own marks within a task's printed output",
     "mapreduce.extensions.backends.spark_backend": "Spark's words",
     "mapreduce.packing.user_code.load_errors": "Python's words",
