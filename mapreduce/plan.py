@@ -46,6 +46,7 @@ UNKEPT = "ringreduce: not to be reused"
 SCRIPT_EXIT_COUNTER = "ringreduce: exit code of the script"
 LAUNCH_KEEP = "launch-"  # begins the names under which its actions are kept
 LAUNCH_VARIABLE = "RINGREDUCE_LAUNCHED_AS"
+PROJECT_VARIABLE = "RINGREDUCE_LAUNCHED_FROM"  # the user's folder, in a detached script
 LAUNCH_ACTIONS_VARIABLE = "RINGREDUCE_LAUNCH_ACTIONS"  # counts them; the environment outlives `os.execv`
 OWN_PEER_VARIABLE = "RINGREDUCE_OWN_PEER"
 # On a ring, a task finds a cache's folders among its side files: under these prefixes and the cache's name.

@@ -416,6 +416,7 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         "mapreduce.tasks.child",
         "mapreduce.tasks.division.tape_values",  # tasks open the tapes of their own job
         "mapreduce.tasks.caching.result_pickles",  # and the results in its caches
+        "mapreduce.tasks.caching.result_texts",  # with stand-ins for all classes and functions
         "mapreduce.tasks.division.replaying",
         "mapreduce.tasks.division.tape_files",
         "mapreduce.tasks.calls.witnesses",

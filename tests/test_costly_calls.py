@@ -18,15 +18,16 @@ def pay():
     with open("calls", "a") as calls:
         calls.write("x")
 
-def classify(row):
-    pay()
-    return {"id": row["id"], "label": "first"}
+class Ask:
+    def __call__(self, row):
+        pay()
+        return {"id": row["id"], "answer": ""}
 
 def transcribe(path):
     pay()
     return open(path).read()
 
-reviews = rr.read_csv("reviews.csv")
+reviews = rr.read_csv("reviews.csv").select("id", "text")
 """
 OPENAI = """
 from types import SimpleNamespace as Fields
@@ -63,22 +64,19 @@ def write_reviews(folder: Path, count: int, day: int) -> None:
 
 @pytest.mark.slow
 def test_the_examples_pay_for_each_row_once(tmp_path: Path) -> None:
-    first, selected, paths, mended, redone, limited = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+    first, paths, mended, redone, limited = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     write_reviews(tmp_path, 20, day=1)
     (tmp_path / "openai.py").write_text(OPENAI)
-    assert calls_of(tmp_path, first) == 20
-    write_reviews(tmp_path, 22, day=1)
-    (tmp_path / "job.py").write_text(SERVICE + "rr.items([]).map(classify, cache='labels').count()")
-    warning = subprocess.check_output([sys.executable, "job.py"], cwd=tmp_path, stderr=subprocess.STDOUT)
-    option = re.compile(r'ignore_edits=".*?"')
-    [pasted] = option.findall(warning.decode())
-    assert calls_of(tmp_path, option.sub(pasted, mended)) == 2
-    assert calls_of(tmp_path, redone.replace("is None", f"['label'] == 'first', {pasted}")) == 2
-    assert calls_of(tmp_path, limited) == 22
-
-    assert calls_of(tmp_path, selected) == 22
+    assert calls_of(tmp_path, first, "") == 20
     write_reviews(tmp_path, 22, day=2)
-    assert calls_of(tmp_path, selected.replace("short/", "again/")) == 0
+    assert calls_of(tmp_path, first.replace('"positive" in', '"good" in'), "") == 2
+    write_reviews(tmp_path, 24, day=2)
+    (tmp_path / "job.py").write_text(SERVICE + "print(reviews.map(Ask, cache='answers').explain())")
+    option = re.compile(r'ignore_edits=".*?"')
+    [pasted] = option.findall(python(tmp_path, "job.py"))
+    assert calls_of(tmp_path, option.sub(pasted, mended)) == 2
+    assert calls_of(tmp_path, redone.replace("redo=", f"{pasted}, redo=")) == 2
+    assert calls_of(tmp_path, limited) == 24
 
     (tmp_path / "talks").mkdir()
     for name in ("a.wav", "b.wav"):
@@ -88,7 +86,14 @@ def test_the_examples_pay_for_each_row_once(tmp_path: Path) -> None:
     assert calls_of(tmp_path, paths) == 1
 
     # Copying and fetching need a ring.
-    *_, listing, _, removal = (shlex.split(line, comments=True) for line in re.findall(r"\n\$ (.*)", PAGE))
-    assert "labels" in python(tmp_path, "-m", *listing, "--local")
+    *_, listing, showing, _, removal = (
+        shlex.split(one, comments=True) for one in re.findall(r"\n\$ (.*)", PAGE)
+    )
+    assert "answers" in python(tmp_path, "-m", *listing, "--local")
+    assert "'answer': 'positive'" in python(tmp_path, "-m", *showing, "--local")
     python(tmp_path, "-m", *removal, "--local")
-    assert "labels" not in python(tmp_path, "-m", *listing, "--local")
+    assert "answers" not in python(tmp_path, "-m", *listing, "--local")
+
+
+def test_the_page_is_short() -> None:
+    assert len(PAGE.split()) <= 900

@@ -9,7 +9,7 @@ import gc
 import os
 import signal
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
 from typing import TYPE_CHECKING
 
 from mapreduce.context import TaskContext, task
@@ -71,6 +71,7 @@ class ChildState:
         self._has_unloaded = False
         self._has_ever_unloaded = False
         self._is_unloading_due = False
+        self._has_had_caches = False
         self._made_for: StepSetup | None = None
         self._shared: SharedRuns | None = None
         self._mark: CallMark | None = None
@@ -105,16 +106,27 @@ class ChildState:
         if self.imports is None:
             return load(self.code)
         if self.revision is not None:  # a pool's revisions share their values
-            return load_as_the_script(self.code, self.revision)
+            with self._watching_reads(self.code):
+                return load_as_the_script(self.code, self.revision)
         self._classes.forget_changed()
         if self._has_unloaded or self._stale_bytes > MAX_STALE_BYTES:
             self._free_earlier_jobs()
         self._stale_bytes += len(self.code.job)
-        job = load_as_the_script(self.code, None)
+        with self._watching_reads(self.code):
+            job = load_as_the_script(self.code, None)
         self._classes.note()
         if isinstance(job, Job):  # a pool's workers keep their state, as standard ones do
             self._is_unloading_due = not getattr(job.steps[job.last_step].mapper, "runs_calls", False)
         return job
+
+    def _watching_reads(self, code: Code) -> AbstractContextManager[None]:
+        self._has_had_caches |= code.has_caches
+        if not self._has_had_caches:
+            return nullcontext()
+        from mapreduce.tasks.caching import read_watch
+
+        read_watch.watch_job(code)
+        return read_watch.setting_up()
 
     def needs_new_process(self, loaded: Callable[[], Job | JobError]) -> bool:
         """Whether user modules cannot be imported again here, as when one registers a name in a library.

@@ -157,7 +157,9 @@ class JobFiles:
             unbundled = self._sessions.get(session) or unbundle(code, sources, packages)
             if session:
                 self._sessions[session] = replace(unbundled, job=b"")
-            unbundled = replace(unbundled, job=code.job, records_uses=records_uses)
+            unbundled = replace(
+                unbundled, job=code.job, records_uses=records_uses, has_caches=bool(plan.caches)
+            )
             if not records_uses:  # cached bytecode would hide which code a task uses
                 unbundled = replace(unbundled, bytecode_folder=self._bytecode_folder)
             if plan.share:

@@ -9,23 +9,38 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
+from typing import NamedTuple
 
-__all__ = ["action_starts", "one_action"]
-
-_starts: ContextVar[dict[str, int] | None] = ContextVar("action_starts", default=None)
+__all__ = ["RunningAction", "one_action", "running_action"]
 
 
-def action_starts() -> dict[str, int]:
-    """Return the `Cached.began_ns` of each cache that the running action has opened. The caller adds more."""
-    starts = _starts.get()
-    return {} if starts is None else starts
+class RunningAction(NamedTuple):
+    """What the jobs of an action share. The dictionaries have the name of each cache that it has opened.
+
+    Attributes:
+        began_ns, warnings: Each is the field of `Cached`.
+        limit: It wants only so many rows. It is 0 for `show` and `take`, and None if it wants all.
+    """
+
+    began_ns: dict[str, int]
+    warnings: dict[str, str]
+    limit: int | None = None
+
+
+_running: ContextVar[RunningAction | None] = ContextVar("running_action", default=None)
+
+
+def running_action() -> RunningAction:
+    """Return this thread's action; a new one for a job that is part of none."""
+    return _running.get() or RunningAction({}, {})
 
 
 @contextmanager
-def one_action() -> Iterator[None]:
+def one_action(limit: int | None = None) -> Iterator[None]:
     """Join the jobs that this thread runs in the block."""
-    token = _starts.set(action_starts())
+    action = running_action()
+    token = _running.set(action if limit is None else action._replace(limit=limit))
     try:
         yield
     finally:
-        _starts.reset(token)
+        _running.reset(token)

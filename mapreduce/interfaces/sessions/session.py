@@ -112,7 +112,8 @@ class Session:
         self.pickled: bool = self.engine.is_local if pickled is None else pickled
         self.shared = self._chosen_share()
         self.reports: deque[dict[str, Any]] = deque(maxlen=MAX_REPORTS)
-        self._keep_in = keep_in
+        self.keep_in = keep_in
+        """Named keeps and caches lie here, on this machine."""
         self._ttl_s = ttl_s
         self._kept: KeptSteps | None = None
         self.warm_workers = WarmWorkers(idle_s)
@@ -133,7 +134,7 @@ class Session:
 
         with self._lock:
             if self._kept is None:
-                self._kept = KeptSteps(keep_in=self._keep_in, ttl_s=self._ttl_s)
+                self._kept = KeptSteps(keep_in=self.keep_in, ttl_s=self._ttl_s)
             return self._kept
 
     @property
@@ -166,7 +167,7 @@ class Session:
 
     def sibling(self, on: object = None, **options: Any) -> Session:
         """Return a new session with this one's settings, but for the given arguments of `session`."""
-        own = {"keep_in": self._keep_in, "ttl_s": self._ttl_s, "side_files": self.side_files, **self.options}
+        own = {"keep_in": self.keep_in, "ttl_s": self._ttl_s, "side_files": self.side_files, **self.options}
         own["keep_results"] = self._keep_results
         own["optimize"] = self.optimizes
         own["share"] = self._given_share
@@ -211,7 +212,7 @@ class Session:
         if any(getattr(step, "keep", None) is not None for step in job.steps.values()):
             options["kept"] = self.kept
         if job.has_caches:
-            options["keep_in"] = self._keep_in
+            options["keep_in"] = self.keep_in
         self.mention_idle_ring()
         captures: list[Capture] = []
         try:

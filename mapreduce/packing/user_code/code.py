@@ -106,6 +106,7 @@ class Code:
         environment: The process enters it before it loads the job.
         is_new: The job was packed just after its file or module was loaded.
         records_uses: The tasks report what they use (`mapreduce.engines.kept.recording`).
+        has_caches: The process notes what the job's cached functions read, beginning with its imports.
         driver_root: On Dask, Ray and Spark, this is the job's directory on the driver, which checks those
             reports.
         shared_folder: With `share`, this is the session's working folder on this peer.
@@ -126,6 +127,7 @@ class Code:
     environment: Environment = Environment()  # noqa: RUF009  # a tuple
     is_new: bool = False
     records_uses: bool = False
+    has_caches: bool = False
     driver_root: str = ""
     shared_folder: str = ""
     peers_data: str = ""

@@ -20,9 +20,7 @@ from mapreduce.packing.user_code.environment import of_file
 from mapreduce.packing.user_code.inherited.preamble import with_setup
 from mapreduce.records.inputs.local_files import absolute
 
-__all__ = ["pack", "repack"]
-
-_REMEDY = "create clients, open files and locks in a helper with @functools.cache that your function calls"
+__all__ = ["pack", "refuse_while_loading", "repack"]
 
 
 def pack(job: Job, *, file: str | None = None, directory: str | None = None, records: Any = None) -> Code:
@@ -37,11 +35,7 @@ def pack(job: Job, *, file: str | None = None, directory: str | None = None, rec
     Raises:
         JobDefinitionError: something in it cannot be pickled, or a job file starts a job while it is loaded.
     """
-    if is_loading():
-        raise JobDefinitionError(
-            "a job is started while its file is being loaded; move that code under  if __name__ == "
-            '"__main__":'
-        )
+    refuse_while_loading()
     pickled, sources = _pickled(job, file, is_new=directory is not None, records=records)
     if file is None and job_module_name() and job_module_name().encode() in pickled:
         file = sys.modules[job_module_name()].__file__
@@ -52,8 +46,18 @@ def pack(job: Job, *, file: str | None = None, directory: str | None = None, rec
         sys_path=tuple(dict.fromkeys(absolute(entry) for entry in path)),
         environment=of_file(file or getattr(sys.modules.get(MAIN), "__file__", None)),
         is_new=directory is not None,
+        has_caches=job.has_caches,
         sources=sources,
     )
+
+
+def refuse_while_loading() -> None:
+    """Raise `JobDefinitionError` if this process is loading a job, whose code must start none."""
+    if is_loading():
+        raise JobDefinitionError(
+            "a job is started while its file is being loaded; move that code under  if __name__ == "
+            '"__main__":'
+        )
 
 
 def repack(job: Job, code: Code) -> Code:
@@ -65,7 +69,11 @@ def repack(job: Job, code: Code) -> Code:
 def _pickled(
     job: Job, file: str | None, *, is_new: bool, records: Any = None
 ) -> tuple[bytes, tuple[held_sources.Source, ...]]:
-    from mapreduce.packing.user_code.state.job_pickles import UnpicklableVariable, pickled_with_capture
+    from mapreduce.packing.user_code.state.job_pickles import (
+        UnpicklableVariable,
+        general_remedy,
+        pickled_with_capture,
+    )
     from mapreduce.packing.user_code.state.kept_analyses import analyses
 
     if file is None and job_module_name():
@@ -84,7 +92,7 @@ def _pickled(
             )
         return pickled, tuple(sorted((sources or {}).values()))
     except Exception as error:  # whatever a user's own __reduce__ raises is the user's
-        remedy = (isinstance(error, UnpicklableVariable) and error.remedy) or _REMEDY
+        remedy = (isinstance(error, UnpicklableVariable) and error.remedy) or general_remedy(job)
         text = f"job {job.name!r} cannot be sent to another process: {error}; {remedy}"
         raise JobDefinitionError(text) from None
     finally:

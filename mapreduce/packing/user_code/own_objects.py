@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from types import BuiltinMethodType, FunctionType, MethodType, ModuleType
 from typing import Any
 
-from mapreduce.packing.user_code.code import namespace
+from mapreduce.packing.user_code.code import MAIN, namespace
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.state.generators import is_shared
 from mapreduce.packing.user_code.whose_code import is_users_module
@@ -41,8 +41,10 @@ def bound_reduction(value: Any) -> tuple[Any, ...] | None:
 
 
 def _bindings_of(held: Any) -> Iterator[Binding]:
+    script = sys.modules.get(MAIN)
     for module_name, module in list(sys.modules.items()):
-        if not is_users_module(module_name):
+        is_alias_of_script = module is script and module_name != MAIN  # a worker's import would run it
+        if is_alias_of_script or not is_users_module(module_name):
             continue
         for name, value in list(vars(module).items()):
             if value is held:

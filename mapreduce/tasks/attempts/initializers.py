@@ -2,11 +2,14 @@
 
 So its errors, its time and the files that it reads count as that task's. If it fails, the next attempt calls
 it again.
+
+Shell: runs user code.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from weakref import WeakSet
 
 from mapreduce.job import Job
@@ -20,5 +23,14 @@ def initialize(job: Job) -> None:
     """Call the initializers of a job's steps that this process has not run yet."""
     for step in job.steps.values():
         if step.initializer is not None and step.initializer not in _finished:
-            step.initializer()
+            with _watching_reads(job):
+                step.initializer()
             _finished.add(step.initializer)
+
+
+def _watching_reads(job: Job) -> AbstractContextManager[None]:
+    if not job.has_caches:
+        return nullcontext()
+    from mapreduce.tasks.caching.read_watch import setting_up
+
+    return setting_up()

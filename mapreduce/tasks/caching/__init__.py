@@ -29,5 +29,7 @@ Why it is safe
 5. No call begins unless the disk has room for its result. On a ring, the task then moves to another peer.
 6. A new entry is later than all that its client has seen, whatever the clocks say. A result that `redo`
    replaces is hidden by a mark that follows its successor, and merges keep both.
-7. Results are bytes to all but the tasks: nothing else opens their pickles.
+7. Results are bytes to all but the tasks. Only `kept --show` looks into their pickles, and runs no code.
+8. A version notes what its calls have read (`reads`). A change of that gets a warning. A result for which its
+   worker lacked something is not used once the run has failed for that, and the job sends it.
 """

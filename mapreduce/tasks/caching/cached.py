@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import ClassVar
 
-from mapreduce.stored_by_name import stored_by_name
+from mapreduce.stored_by_name import IGNORABLE, stored_by_name
 
 __all__ = ["EDIT_DIGITS", "EDIT_TEXT", "Cached", "Setting"]
 
@@ -43,6 +43,9 @@ class Cached:
         notes: Tasks store these with their results; see `notes`.
         columns: The stored notes on the columns of rows.
         settings: The version has counted these. A worker that has others must not call the function.
+        stored_notes: The version has so many notes.
+        refused_tags: A result with one of these is computed again; see `reads`.
+        warning: A task gives it before its first call, since a run that makes none needs no warning.
     """
 
     name: str
@@ -59,11 +62,14 @@ class Cached:
     notes: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
     settings: tuple[Setting, ...] = ()
+    stored_notes: int = field(default=0, metadata=IGNORABLE)
+    refused_tags: tuple[bytes, ...] = ()
+    warning: str = field(default="", metadata=IGNORABLE)
 
     # A keep looks at the function itself.
     __not_fingerprinted__: ClassVar[tuple[str, ...]] = (
         *("version", "ingredients", "location", "accepted"),
-        *("accepts_edits", "began_ns", "notes", "columns", "settings"),
+        *("accepts_edits", "began_ns", "notes", "columns", "settings", "stored_notes", "warning"),
     )
 
     @property

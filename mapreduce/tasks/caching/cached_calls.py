@@ -39,6 +39,9 @@ from mapreduce.system.plain_text import counted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.task_errors import error_line
 from mapreduce.tasks.caching.cached import Cached
+from mapreduce.tasks.caching.notes import SAMPLE, note
+from mapreduce.tasks.caching.read_watch import ReadWatch
+from mapreduce.tasks.caching.reads import Read, has_tag, trailer_of
 from mapreduce.tasks.caching.result_entries import Entry
 from mapreduce.tasks.caching.result_pickles import ResultPickles
 from mapreduce.tasks.caching.result_store import Folders, Store, folders_of
@@ -53,6 +56,7 @@ __all__ = ["CachedCalls", "Lookup"]
 
 T = TypeVar("T")
 _MISSING: Any = object()
+MAX_NOTES = 1_000  # a version with more gets none of what its calls read
 
 
 class Miss(NamedTuple):
@@ -81,7 +85,9 @@ class _Shared:
         )
         self.columns = Columns()  # of the rows that were computed here
         self.notes = list(cached.notes)  # they wait for the next result
-        self.has_looked_up = False
+        self.has_looked_up = self.has_called = False
+        self.wants_sample = not cached.stored_notes
+        self.noted: set[Read] = set()
 
 
 _shared: dict[tuple[Folders, Cached], _Shared] = {}
@@ -130,9 +136,14 @@ class CachedCalls:
         self._transform: Transform | None = None
         self._shared = _shared_for(cached)
         self._store = self._shared.store
+        self._watch = ReadWatch.current()
+        self._reads = self._watch.of_cache(cached.name)
+        self._reads.has_news = True
+        self._trailer = b""
 
     def close(self) -> None:
         """Make the results durable."""
+        self._reads.rows.clear()
         self._store.sync()
 
     def of_rows(self, rows: Iterator[Any]) -> Iterator[Any]:
@@ -171,14 +182,19 @@ class CachedCalls:
             self._refuse(f"is not called, since cache {self._name!r} would get wrong results: {difference}")
         self._difference = None
         _or_fail_job(self._store.reserve, in_flight)
-        for miss in misses.values():
+        if self._cached.warning and not self._shared.has_called:
+            _warn_at_once(self._cached.warning)
+        self._shared.has_called = True
+        for key, miss in misses.items():
             self._shared.notes += self._shared.columns.add(miss.row)
+            self._reads.rows[key] = miss.row
 
     def store(
         self, misses: dict[bytes, Miss], results: Iterator[Any], skipped: list[str]
     ) -> dict[bytes, bytes]:
         """Store a call's results, unless it has reported a row as skipped. Return their pickles by key."""
         fresh = dict(zip(misses, self._entries(list(misses), results), strict=True))
+        self._end_call(misses)
         if not skipped:
             self._keep(fresh, misses)
         return fresh
@@ -196,6 +212,7 @@ class CachedCalls:
         """Yield the results of a call that has failed for good. None is stored, and an old one wins."""
         assert self._fallback is not None
         assert self._fall_back is not None
+        self._end_call(lookup.missing)
         old = {key: miss.replaced[0].result for key, miss in lookup.missing.items() if miss.replaced}
         rows = {key: miss.row for key, miss in lookup.missing.items() if key not in old}
         if rows and self._method != "map_batches":
@@ -258,6 +275,8 @@ class CachedCalls:
             self._shared.has_looked_up = True
             if not entries:
                 self._warn_of_columns(row)
+        if self._cached.refused_tags:
+            entries = [one for one in entries if not has_tag(one.result, self._cached.refused_tags)]
         result, loading = self._first_loading(entries)
         if self._redo is None or not loading or not self._is_refused(loading[0]):
             return result, loading
@@ -304,15 +323,12 @@ class CachedCalls:
         return bool(self._redo(bool(result) if self._method == "filter" else result))
 
     def _warn_of_columns(self, row: Any) -> None:
-        """Warn in the next report, since the attempt may pay for all its rows before it ends."""
         if difference := Columns(self._cached.columns).difference(row):
-            task._urgent_warning = (
+            _warn_at_once(
                 f"cache {self._name!r} has no results for rows like these, and computes them: {difference}; "
-                "to use its results, give the rows their earlier columns and types, as with select() or "
-                "the reader's types="
+                "to use its results, give the rows their earlier form first: drop a new column with "
+                "select(), or turn 4.0 back into 4 in a map"
             )
-            task._at_end.callback(setattr, task, "_urgent_warning", "")
-            warn(task._urgent_warning)
 
     def _opened_list(self, pickled: bytes) -> Any:
         return [self._pickles.opened(one) for one in self._pickles.opened(pickled)]
@@ -328,15 +344,42 @@ class CachedCalls:
     def _compute(self, misses: dict[bytes, Miss]) -> dict[bytes, bytes]:
         """Make one call, store its results, and return their pickles by key."""
         self.prepare_call(misses)
-        if self._transform is None:
-            self._transform = self._prepare()
-        with self._watching_call() as skipped:
-            return self.store(misses, self._transform(miss.row for miss in misses.values()), skipped)
+        try:
+            if self._transform is None:
+                self._transform = self._prepare()
+            with self._watching_call() as skipped:
+                return self.store(misses, self._transform(miss.row for miss in misses.values()), skipped)
+        except BaseException:
+            self._end_call(misses)
+            raise
+
+    def _end_call(self, misses: dict[bytes, Miss]) -> None:
+        for key in misses:
+            self._reads.rows.pop(key, None)
 
     def _keep(self, fresh: dict[bytes, bytes], misses: dict[bytes, Miss]) -> None:
+        if self._reads.has_news:
+            self._note_reads()
+        if self._shared.wants_sample:
+            self._note_sample(next(iter(fresh.values())))
         replaced = [entry for miss in misses.values() for entry in miss.replaced]
-        _or_fail_job(self._store.add, list(fresh.items()), replaced, self._shared.notes)
+        entries = [(key, pickled + self._trailer) for key, pickled in fresh.items()]
+        _or_fail_job(self._store.add, entries, replaced, self._shared.notes)
         self._shared.notes.clear()
+
+    def _note_reads(self) -> None:
+        reads = self._watch.news(self._reads, self._cached.version)
+        self._trailer = trailer_of(reads)
+        if self._cached.stored_notes < MAX_NOTES:
+            self._shared.notes += [one.note for one in reads if one not in self._shared.noted]
+            self._shared.noted.update(reads)
+
+    def _note_sample(self, pickled: bytes) -> None:
+        self._shared.wants_sample = False
+        result = self._opened(pickled)
+        self._shared.notes.append(
+            note(SAMPLE, short_repr(bool(result) if self._method == "filter" else result))
+        )
 
     def _entries(self, keys: list[bytes], results: Iterator[Any]) -> list[bytes]:
         """Return a pickle for each key; see the module's table."""
@@ -418,6 +461,13 @@ def _shared_for(cached: Cached) -> _Shared:
         step_end.callback(_shared[key].store.close)
         step_end.callback(_shared.pop, key)
     return _shared[key]
+
+
+def _warn_at_once(text: str) -> None:
+    """Warn in the next report, since the attempt may pay for all its rows before it ends."""
+    task._urgent_warning = text
+    task._at_end.callback(setattr, task, "_urgent_warning", "")
+    warn(text)
 
 
 def _or_fail_job(method: Callable[..., T], *arguments: Any) -> T:

@@ -19,7 +19,7 @@ from urllib.parse import quote, unquote
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.system import durable
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.caching.result_entries import Entry, Summary, summed
+from mapreduce.tasks.caching.result_entries import Entry, Summary, entries_of_notes, first_results, summed
 from mapreduce.tasks.caching.result_logs import LOG, LogReader, claimed, make_folder, summary_of_log
 from mapreduce.tasks.caching.result_store import MIN_FREE_BYTES, files_in
 from mapreduce.tasks.caching.result_tables import (
@@ -102,6 +102,25 @@ class LocalCaches:
                 durable.sync(copy.fileno())
             os.rename(target + UNFINISHED, target)
             durable.sync_directory(folder)
+
+    def add_notes(self, name: str, version: bytes, notes: Iterable[str]) -> None:
+        """Add notes to a version that has results."""
+        with self.opened(name) as folder, self._locked(name, "sealer", fcntl.LOCK_EX), self._explained():
+            write_table(folder, entries_of_notes(version, notes))
+
+    def some_results(self, name: str, version: bytes, count: int) -> list[bytes]:
+        """Return the pickles of up to so many results of a version."""
+        found: list[bytes] = []
+        with self.settled(name) as folder, self._explained():
+            tables = [path for path in files_in(folder, TABLE) if version_in_name(path) in (None, version)]
+            logs = [path for path in files_in(folder, LOG) if version_of_log(path) == version]
+            for entries in (
+                *(entries_of([path]) for path in tables),
+                *(LogReader(path).entries() for path in logs),
+            ):
+                with suppress(DamagedTable):
+                    found += first_results(entries, version, count - len(found))
+        return found
 
     def turn(
         self,

@@ -2,7 +2,7 @@
 
 A note is a name among the version's ingredients that begins with "@", and has no digest. A task stores its
 notes together with its results, and a version has those of all its files. They are no part of the version,
-so a lost note costs only a warning.
+so a lost note costs only a warning. A client adds its own in a table without results.
 
 Pure.
 """
@@ -12,15 +12,46 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 
-__all__ = ["ACCEPTED", "COLUMNS", "METHOD", "REDONE", "SIDE_FILE", "TYPE", "is_note", "note", "noted"]
+__all__ = [
+    "ACCEPTED",
+    "COLUMNS",
+    "FAILED",
+    "FINISHED",
+    "FULL_RUN",
+    "MENDED",
+    "METHOD",
+    "OPENED_BY",
+    "READ",
+    "REDONE",
+    "SAMPLE",
+    "SIDE_FILE",
+    "STORED_BY",
+    "TRIAL",
+    "TYPE",
+    "USED_BY",
+    "is_note",
+    "note",
+    "noted",
+]
 
-# The kinds of notes, and their words.
+# The kinds of notes that tasks store, and their words.
 ACCEPTED = "accepted"  # in hex, the earlier versions that a text of `ignore_edits` has named
 COLUMNS = "columns"  # the names in a row, in order
+FULL_RUN = "full run"  # none; it cancels `TRIAL`
 METHOD = "method"  # such as "map"
+READ = "read"  # a `reads.Read`
 REDONE = "redone"  # `Cached.began_ns` of a run with `redo`
+SAMPLE = "sample"  # a result, as shortened text
 SIDE_FILE = "side file"  # its name, and the digest of its content
+STORED_BY = "stored by"  # a project, on a ring; see `projects`
+TRIAL = "trial"  # none; `show`, `take` or a limit has begun the version
 TYPE = "type"  # a column, and the type of one of its values
+# Those that clients store.
+FAILED = "failed"  # a `changed_reads.Lack`
+FINISHED = "finished"  # the digest of an input for which a run has ended, beside unused results
+MENDED = "mended"  # the subject and the time of a `FAILED` note
+OPENED_BY = "opened by"  # a project that has used the cache, but not this version
+USED_BY = "used by"  # a project that has used the version's results
 
 
 def note(kind: str, *words: str) -> str:

@@ -2,14 +2,27 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterable
+from itertools import islice
 from typing import NamedTuple
 
 from xxhash import xxh3_128_digest
 
 from mapreduce.tasks.caching.notes import is_note
 
-__all__ = ["INGREDIENTS_KEY", "REPLACED", "Entry", "Stored", "Summary", "entry_of", "is_sound", "summed"]
+__all__ = [
+    "INGREDIENTS_KEY",
+    "REPLACED",
+    "Entry",
+    "Stored",
+    "Summary",
+    "entries_of_notes",
+    "entry_of",
+    "first_results",
+    "is_sound",
+    "summed",
+]
 
 
 class Entry(NamedTuple):
@@ -27,6 +40,8 @@ REPLACED = b""
 
 INGREDIENTS_KEY = bytes(16)
 """No row has this key. Its result is the version's ingredients and some of its `notes`, as JSON."""
+
+_NO_ROW = b"\xff" * 16
 
 
 class Stored(NamedTuple):
@@ -58,6 +73,18 @@ class Summary(NamedTuple):
 def entry_of(key: bytes, version: bytes, time_ns: int, result: bytes) -> Entry:
     """Bind a result to a key and a version, which have 16 bytes each."""
     return Entry(key, version, time_ns, xxh3_128_digest(key + version + result, time_ns), result)
+
+
+def entries_of_notes(version: bytes, notes: Iterable[str]) -> list[Entry]:
+    """Return the content of a table that only adds notes. It lists its version by an entry that is no row."""
+    text = json.dumps(dict.fromkeys(notes, ""))
+    return [entry_of(INGREDIENTS_KEY, version, 0, text.encode()), entry_of(_NO_ROW, version, 0, REPLACED)]
+
+
+def first_results(entries: Iterable[Entry], version: bytes, count: int) -> list[bytes]:
+    """Return the first results of one version."""
+    rows = (one for one in entries if one.version == version and one.key != INGREDIENTS_KEY)
+    return list(islice((one.result for one in rows if one.result != REPLACED), count))
 
 
 def is_sound(entry: Entry) -> bool:

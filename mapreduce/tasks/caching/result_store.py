@@ -74,6 +74,12 @@ class Caches(Protocol):
     ) -> AbstractContextManager[None]:
         """Wait while another process does the work with this digest; `on_wait` gets its job or process id."""
 
+    def add_notes(self, name: str, version: bytes, notes: Iterable[str]) -> None:
+        """Add notes to a version that has results."""
+
+    def some_results(self, name: str, version: bytes, count: int) -> list[bytes]:
+        """Return the pickles of up to so many results of a version."""
+
     def remove(self, name: str) -> None:
         """Remove a cache, if there is one."""
 

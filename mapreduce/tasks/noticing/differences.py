@@ -11,6 +11,8 @@ from __future__ import annotations
 import os
 import shlex
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 
 from mapreduce.system import difference_rule as rule
 from mapreduce.system.difference_rule import Difference
@@ -24,6 +26,7 @@ from mapreduce.tasks.noticing.this_machine import ThisMachine, host_name, is_use
 
 __all__ = [
     "both_spellings",
+    "collecting_failures",
     "host_name",
     "is_users_data",
     "listeners",
@@ -42,6 +45,7 @@ _OF_SHARE = tuple(finding for finding in OF_PATHS if finding is not Finding.RESP
 # They get the notices too. In a detached script, this machine lacks the user's files as the tasks do.
 listeners: list[Callable[[list[Notice]], None]] = []
 _machine = ThisMachine()
+_failures: ContextVar[list[Notice] | None] = ContextVar("failing_notices", default=None)
 
 
 def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
@@ -67,6 +71,8 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
         began_at_s=began_at_s,
     )
     verdicts = verdicts_on(notices, _machine, rules)
+    if (failures := _failures.get()) is not None:
+        failures += [one.notice for one in verdicts if _fails_run(one)]
     files = [verdict for verdict in verdicts if verdict.finding in _OF_SHARE]
     others = [verdict for verdict in verdicts if verdict.finding not in _OF_SHARE]
     own = [*_reported(notices), *(_difference_of(one) for one in others if one.weight > Weight.REMARK)]
@@ -82,6 +88,24 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
     for difference in own:
         rule.report(difference)
     _tell_of_files(files)
+
+
+@contextmanager
+def collecting_failures() -> Iterator[list[Notice]]:
+    """Collect the notices of variables and files for which this thread's `tell` fails the run."""
+    failures: list[Notice] = []
+    token = _failures.set(failures)
+    try:
+        yield failures
+    finally:
+        _failures.reset(token)
+
+
+def _fails_run(verdict: Verdict) -> bool:
+    if verdict.weight is not Weight.DIFFERENCE:
+        return False
+    is_of_variable = verdict.finding is Finding.VARIABLE and rule.is_in_force()
+    return is_of_variable or verdict.finding in (Finding.MISSED, Finding.OTHER)
 
 
 def _report_early(files: list[Verdict], others: list[Difference]) -> None:

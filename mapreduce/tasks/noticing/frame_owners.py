@@ -57,6 +57,7 @@ LISTENERS = (
     "extensions/stand_in/worker_variables.py",
     "packing/user_code/inherited/watched_arguments.py",
     "packing/user_code/repeated_imports.py",
+    "tasks/caching/read_watch.py",
     "tasks/noticing/frame_owners.py",
     "tasks/noticing/hooks.py",
     "tasks/noticing/observer.py",

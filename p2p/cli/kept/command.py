@@ -1,10 +1,10 @@
-"""The command that lists, copies and removes kept steps and caches, on this machine and on a ring."""
+"""The command that lists, shows, copies and removes kept steps and caches, on this machine and on a ring."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import ExitStack
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
@@ -14,9 +14,12 @@ from mapreduce.interfaces.cli.console import Command
 from mapreduce.plan import DEFAULT_KEEP_IN
 from mapreduce.system.plain_text import counted
 from mapreduce.system.spelling import closest
-from p2p.cli.kept.listing import VERSION_CHARS, print_kept
+from p2p.cli.kept.listing import VERSION_CHARS, print_kept, print_results
 from p2p.cli.kept.places import Place, directory_place, ring_caches, ring_place
 from p2p.cli.options import DEFAULT_ADDRESS, peer_options
+
+if TYPE_CHECKING:
+    from mapreduce.tasks.caching.result_store import Caches, Stored
 
 __all__ = ["kept"]
 
@@ -34,6 +37,7 @@ __all__ = ["kept"]
     envvar=[],  # scripts use such a variable to pin the release
     help="With --remove: only this version of the cache, as listed.",
 )
+@click.option("--show", metavar="NAME", help="Print a few results of each version of this cache.", envvar=[])
 @click.option(
     "--copy", metavar="NAME", multiple=True, help="Add this machine's cache of this name to the ring's."
 )
@@ -46,6 +50,7 @@ __all__ = ["kept"]
 def kept(
     remove: tuple[str, ...],
     version: str | None,
+    show: str | None,
     copy: tuple[str, ...],
     fetch: tuple[str, ...],
     local: bool,
@@ -64,18 +69,23 @@ def kept(
         raise UsageError(f"--{'copy' if copy else 'fetch'} excludes --local and --remove")
     if version is not None and len(remove) != 1:
         raise UsageError("--version needs the name of one cache, as in --remove labels --version 3fa9c1d2")
+    if show is not None and (copy or fetch or remove):
+        raise UsageError("--show excludes --copy, --fetch and --remove")
     if copy or fetch:
         _exchange(copy, fetch, keep_in, given)
         return
     with ExitStack() as stack:
         places = _places(keep_in, given, stack, is_local=local)
-        if not remove:
+        if show is not None:
+            _require_cache(show, places)
+            print_results(show, places, as_json=format == "json")
+        elif not remove:
             print_kept(places, as_json=format == "json")
         elif version is not None:
             _remove_version(remove[0], version, places)
         else:
-            for name in remove:
-                _remove(name, places)
+            if spared := [text for name in remove for text in _remove(name, places)]:
+                raise UsageError("\n".join(spared))
 
 
 def _peer_source() -> ParameterSource | None:
@@ -99,6 +109,7 @@ def _exchange(copy: Sequence[str], fetch: Sequence[str], keep_in: str, given: di
         if (summary := here.settle(name)) is None:
             raise UsageError(f"this machine has no cache {name!r}{closest(name, here.names())}")
         ring.copy_from(here, name)
+        _note_copier(ring, name, summary.versions)
         click.echo(f"copied {counted(summary.rows, 'result')} of {name} to the ring", err=True)
     for name in fetch:
         if (summary := ring.settle(name)) is None:
@@ -107,10 +118,23 @@ def _exchange(copy: Sequence[str], fetch: Sequence[str], keep_in: str, given: di
         click.echo(f"fetched {counted(summary.rows, 'result')} of {name} from the ring", err=True)
 
 
-def _remove(name: str, places: Sequence[Place]) -> None:
-    """Remove the kept tasks of a name, or else its caches, which have cost more."""
-    from p2p.cli.jobs.removing import warn_of_absent
+def _note_copier(ring: Caches, name: str, copied: Sequence[Stored]) -> None:
+    """A version that names a project was fetched, and stays that project's."""
+    from mapreduce.tasks.caching import projects
+    from mapreduce.tasks.caching.notes import STORED_BY, USED_BY, note
 
+    project = projects.this_project()
+    for stored in copied:
+        kind = USED_BY if projects.others_of([stored], project) else STORED_BY
+        ring.add_notes(name, stored.version, [note(kind, project)])
+
+
+def _remove(name: str, places: Sequence[Place]) -> list[str]:
+    """Remove the kept tasks of a name, or else its caches, which have cost more. Say what was spared."""
+    from p2p.cli.jobs.removing import warn_of_absent
+    from p2p.cli.kept.cache_removal import remove_cache
+
+    spared = []
     kept_in = [place for place in places if place.tasks.remove(name)]
     cached_in = [place for place in places if name in place.caches.names()]
     if kept_in:
@@ -119,20 +143,19 @@ def _remove(name: str, places: Sequence[Place]) -> None:
         click.echo(f"removed {name} from {titles}{stays if cached_in else ''}", err=True)
     elif cached_in:
         for place in reversed(cached_in):  # the ring may refuse, and then nothing should be gone
-            place.caches.remove(name)
-            click.echo(f"removed the cache {name} from {place.title}", err=True)
+            spared += remove_cache(name, place)
     else:
         known = [row.name for place in places for row in place.tasks.names()] + _cache_names(places)
         raise UsageError(f"nothing is kept under {name!r}{closest(name, known)}")
     for place in kept_in or cached_in:
         if place.client is not None:
             warn_of_absent(place.client, name)
+    return spared
 
 
 def _remove_version(name: str, start: str, places: Sequence[Place]) -> None:
     """Remove the one version of a cache whose id begins so."""
-    if name not in _cache_names(places):
-        raise UsageError(f"there is no cache {name!r}{closest(name, _cache_names(places))}")
+    _require_cache(name, places)
     if len(start) < VERSION_CHARS:
         raise UsageError(f"--version needs the {VERSION_CHARS} characters that 'ringreduce kept' lists")
     found = [
@@ -150,6 +173,11 @@ def _remove_version(name: str, start: str, places: Sequence[Place]) -> None:
         place.caches.remove_version(name, stored.version)
         results = counted(stored.rows, "result")
         click.echo(f"removed version {start} of {name} from {place.title}, with {results}", err=True)
+
+
+def _require_cache(name: str, places: Sequence[Place]) -> None:
+    if name not in _cache_names(places):
+        raise UsageError(f"there is no cache {name!r}{closest(name, _cache_names(places))}")
 
 
 def _cache_names(places: Sequence[Place]) -> list[str]:

@@ -8,16 +8,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from mapreduce.system.plain_text import seconds_text, size_text, some_of
+from mapreduce.system.plain_text import counted, plain, seconds_text, size_text, some_of
 from p2p.cli.options import print_json, print_table
 
 if TYPE_CHECKING:
     from mapreduce.tasks.caching.result_entries import Stored, Summary
     from p2p.cli.kept.places import Place
 
-__all__ = ["VERSION_CHARS", "print_kept"]
+__all__ = ["VERSION_CHARS", "print_kept", "print_results"]
 
 VERSION_CHARS = 8
+SHOWN_RESULTS = 3
 
 _Row = dict[str, Any]
 
@@ -41,6 +42,33 @@ def print_kept(places: Sequence[Place], *, as_json: bool) -> None:
         if columns != shown[0]:
             click.echo()
         print_table([dict(zip(columns, line, strict=True)) for line in tables[columns]], columns)
+
+
+def print_results(name: str, places: Sequence[Place], *, as_json: bool) -> None:
+    """Print each version of a cache, with a few of its results."""
+    versions = [(place, row) for place in places for row in _versions_with_results(name, place)]
+    if as_json:
+        print_json([{**row, "where": place.where} for place, row in versions])
+        return
+    for place, row in versions:
+        differs = f"; differs from the newest in {some_of(row['differs'])}" if row["differs"] else ""
+        projects = f"; stored by {some_of(row['projects'])}" if row["projects"] else ""
+        head = f"{row['version'][:VERSION_CHARS]} in {place.title}: {counted(row['rows'], 'result')}"
+        click.echo(plain(f"{head}, {_age(row['stored_at_s'])} old{differs}{projects}"))
+        for text in row["results"]:
+            click.echo(f"  {plain(text)}")
+
+
+def _versions_with_results(name: str, place: Place) -> Iterator[_Row]:
+    from mapreduce.tasks.caching.projects import others_of
+    from mapreduce.tasks.caching.result_texts import text_of
+
+    summary = place.caches.settle(name)
+    versions = () if summary is None else summary.versions
+    for stored in versions:
+        results = place.caches.some_results(name, stored.version, SHOWN_RESULTS)
+        texts = [text_of(result) for result in results]
+        yield _version_row(stored, versions[0]) | {"projects": others_of([stored], ""), "results": texts}
 
 
 def _caches_of(place: Place) -> Iterator[_Row]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.packing.specs.spec import RingCache, SideInput
@@ -18,14 +18,14 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.system.work_directory import WorkDirectory
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.local_caches import LocalCaches, grouped, version_of_log, write_tables
-from mapreduce.tasks.caching.result_entries import Summary
+from mapreduce.tasks.caching.result_entries import Summary, entries_of_notes, first_results
 from mapreduce.tasks.caching.result_logs import LOG, LogReader
 from mapreduce.tasks.caching.result_store import files_in
-from mapreduce.tasks.caching.result_tables import TABLE
+from mapreduce.tasks.caching.result_tables import TABLE, DamagedTable, entries_of, write_table
 from membership.view import Member, Status
 from p2p.client.caches.same_work import take_turn
 from p2p.client.caches.tables import MARKER, RingTables, cache_names, marker_of, worth_merging
-from p2p.client.files import DEFAULT_REPLICAS, FileClient
+from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileLost
 from p2p.client.host_names import names_of
 from p2p.client.sending.inputs import ring_path_of
 from p2p.messages.caches import CachePublished, PublishCache, merger_of
@@ -126,6 +126,25 @@ class RingCaches:
         with self._connect() as client:
             take_turn(client, work, job_name, on_wait)
         yield
+
+    def add_notes(self, name: str, version: bytes, notes: Iterable[str]) -> None:
+        """Add notes to a version that has results."""
+        with self._connect() as client, WorkDirectory() as scratch:
+            if tables := RingTables.found(client, name):
+                tables.put(write_table(scratch, entries_of_notes(version, notes)))
+
+    def some_results(self, name: str, version: bytes, count: int) -> list[bytes]:
+        """Return the pickles of up to so many results of a version. The smallest tables are fetched first."""
+        found: list[bytes] = []
+        with self._connect() as client, WorkDirectory() as scratch:
+            if (tables := RingTables.found(client, name)) is None:
+                return found
+            for _, entry in sorted(tables.entries_for([version.hex()]), key=lambda one: one[1].size_bytes):
+                if len(found) < count:
+                    with suppress(DamagedTable, FileLost):
+                        entries = entries_of([tables.fetch(entry, scratch)])
+                        found += first_results(entries, version, count - len(found))
+        return found
 
     def remove(self, name: str) -> None:
         """Remove a cache, or raise `UsageError` if a job uses it."""

@@ -81,15 +81,19 @@ def difference_from(counted: tuple[Setting, ...]) -> str:
         own = here[module, name].get(path)
         if own is None or _ANY in (*own, *marks) or not set(own).isdisjoint(marks):
             continue
-        options = " ".join(f"--env {one}" for one in variables or ["NAME"])
         return (
             f"{module}.{name}{path} is another in workers, which import {module} anew. If a variable chooses "
-            f"it, pass that with {options}, or env={list(variables or ['NAME'])} in the session. If your "
-            f"program changes it, do that in {module} itself. If it does not matter, build {name} in a "
-            "function with @functools.cache, and call that"
+            f"it, pass that with {_options_for(variables)}. If your program changes it, do that in {module} "
+            f"itself. If it does not matter, make your function a class, and build {name} in its __init__"
         )
     _agreed.add(counted)
     return ""
+
+
+def _options_for(variables: tuple[str, ...]) -> str:
+    names = list(variables or ["NAME"])
+    options = " ".join(f"--env {one}" for one in names)
+    return f"{options}, or env={names} in the session; if a file such as .env has it, pass --share .env"
 
 
 def _settings_of(

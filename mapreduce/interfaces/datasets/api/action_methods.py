@@ -61,7 +61,8 @@ class ActionMethods(OutputMethods, Generic[T_co]):
     def explain(self, *, disk: bool = False) -> str:
         """Describe the steps, their tasks, what will be reused, and the known columns. This runs no job.
 
-        It also says whether the tasks of your functions can be divided, and why not.
+        It also says whether the tasks of your functions can be divided, and why not. For a `cache`, it
+        counts the stored results, and gives the warnings of a run.
 
         With `disk=True`, another line estimates each job's disk, as if every step wrote as much as it reads.
         Filters and aggregates need less; compressed and Parquet inputs may need several times more.

@@ -199,7 +199,6 @@ def _frame_of_rows(records: Iterator[Any]) -> Any:
     return pandas.DataFrame(columns)
 
 
-@one_action()
 def take(
     session: Session, node: Node, count: int, *, pickled: bool = False, feeds_job: bool = False
 ) -> list[Any]:
@@ -213,7 +212,7 @@ def take(
 
     first = _first_node(node)
     work = Groundwork(session, [node], pickled=pickled, feeds_job=feeds_job, stops_behind=first)
-    with work, holding_none_warnings() as counts:
+    with one_action(count if feeds_job else 0), work, holding_none_warnings() as counts:
         window = Window(0, 1) if isinstance(first, Read) and not reads_stdin([first]) else None
         if window is not None and (cached_stages([node]) or _overlaps_on_files(node)):
             found = _tried_rows(session, work, node, count, opens_pickles=pickled or session.pickled)

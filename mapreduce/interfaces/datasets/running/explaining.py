@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.errors import RingreduceError
 from mapreduce.interfaces.datasets.chains import TableChain
 from mapreduce.interfaces.datasets.columns.known import columns_of
 from mapreduce.interfaces.datasets.columns.showing import columns_text
@@ -96,7 +98,25 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
         lines.append(f"  {doubt}")
     if disk:
         lines.append(f"  {disk_line(session, job)}")
+    if job.has_caches:
+        lines += (f"  {line}" for line in _cache_lines(session, job))
     return lines
+
+
+def _cache_lines(session: Session, job: Job) -> list[str]:
+    from mapreduce.engines.kept.cached_runs import JobCaches
+
+    lines: list[str] = []
+    options: Any = session.options | {"keep_in": session.keep_in}
+    try:
+        with ExitStack() as stack, planning_with(session.shared):
+            caches = JobCaches(
+                session.engine.caches(options), stack, lines.append, is_local=session.engine.is_local
+            )
+            described = caches.described(session.with_initializer(job), options)
+    except RingreduceError as error:  # the plan needs no peer
+        described = [f"the caches cannot be checked: {error}"]
+    return described + lines
 
 
 def _earlier_jobs(session: Session, nodes: Sequence[Node], work: Groundwork, *, disk: bool) -> list[str]:

@@ -1,7 +1,7 @@
 """Writes the edits that move a script's unpicklable variables into a new module, for the user to paste.
 
-This serves where no getter does (`mapreduce.packing.user_code.state.getters`): the variable is passed as an
-argument, or assigned in a tuple or under a condition. Workers then take it from that module.
+Workers then take them from that module, and a cache counts their settings. Only text of the source is shown,
+never a value: that may be a secret.
 
 The statements run as before, at the same point of the script. So they must stand together at its top level,
 read only each other, imports and constants, and be the only ones that assign or set up their variables.
@@ -20,7 +20,7 @@ from contextlib import suppress
 from importlib.util import find_spec
 
 from mapreduce.packing.user_code.code import MAIN
-from mapreduce.packing.user_code.state.getters import root_of, sets_up
+from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS, SETTER
 from mapreduce.packing.user_code.user_frames import near_path
 from mapreduce.packing.user_code.whose_code import names_of
 
@@ -113,9 +113,9 @@ def _changed_by(statement: ast.stmt, *, with_calls: bool = True) -> set[str]:
             case ast.Name(ctx=ast.Store() | ast.Del()) if not isinstance(statement, _DEFINITIONS):
                 names.add(node.id)
             case ast.Attribute(ctx=ast.Store() | ast.Del()) | ast.Subscript(ctx=ast.Store() | ast.Del()):
-                names.add(root_of(node) if with_calls else "")
+                names.add(_root_of(node) if with_calls else "")
             case ast.Expr(ast.Call(ast.Attribute() as method)) if with_calls:
-                names.add(root_of(method))
+                names.add(_root_of(method))
             case ast.alias(name, alias):
                 names.add(alias or name.partition(".")[0])
             case ast.Global(declared):
@@ -147,10 +147,10 @@ def _is_movable(statement: ast.stmt, variables: Collection[str]) -> bool:
         case ast.Assign([target], value) | ast.AnnAssign(target, value=ast.expr() as value):
             pairs = [(target, value)]
         case _:
-            return any(sets_up(statement, name) for name in variables)
+            return any(_sets_up(statement, name) for name in variables)
     return all(
         isinstance(value, ast.Constant)
-        or any(root_of(one) in variables for one in getattr(target, "elts", [target]))
+        or any(_root_of(one) in variables for one in getattr(target, "elts", [target]))
         for target, value in pairs
     )
 
@@ -160,3 +160,20 @@ def _can_be_repeated(statement: ast.stmt, before: int) -> bool:
         case ast.Import() | ast.ImportFrom(level=0) | ast.Assign([ast.Name()], ast.Constant()):
             return statement.lineno < before
     return False
+
+
+def _sets_up(node: ast.stmt, name: str) -> bool:
+    """Whether a statement visibly changes a variable's value, as `client.headers.update(…)` does."""
+    match node:
+        case ast.Assign([target]) | ast.AugAssign(target):
+            return not isinstance(target, ast.Name) and _root_of(target) == name
+        case ast.Expr(ast.Call(ast.Attribute(holder, method))):
+            return _root_of(holder) == name and (method in CHANGING_METHODS or bool(SETTER.fullmatch(method)))
+    return False
+
+
+def _root_of(node: ast.expr) -> str:
+    """Return the variable with which a path of attributes and items begins, or ""."""
+    while isinstance(node, ast.Attribute | ast.Subscript):
+        node = node.value
+    return node.id if isinstance(node, ast.Name) else ""

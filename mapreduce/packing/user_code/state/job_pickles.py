@@ -28,7 +28,14 @@ from mapreduce.packing.user_code.state.reach import Reach
 from mapreduce.packing.user_code.state.seeding import reseeding_call
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["UnpicklableVariable", "is_revised", "note_unopened", "packed_captures", "pickled_with_capture"]
+__all__ = [
+    "UnpicklableVariable",
+    "general_remedy",
+    "is_revised",
+    "note_unopened",
+    "packed_captures",
+    "pickled_with_capture",
+]
 
 is_revised: ContextVar[bool] = ContextVar("workers choose what they take of the job", default=False)
 _collected: ContextVar[list[Capture] | None] = ContextVar("packed captures", default=None)
@@ -39,10 +46,18 @@ _PASTE = (
     "to let each worker build its own, paste the lines below "
     "(each would also have its own lock, or open a file again)"
 )
-_MOVE = (
-    "to let each worker build its own, move its statement into a module such as clients.py, and write "
-    "`from clients import {}` (each would also have its own lock, or open a file again)"
-)
+_CLASS_EXAMPLE = """\
+to let each worker build its own, make your function a class like this one, and pass that class
+
+class Ask:
+    def __init__(self):
+        self.client = Client(api_key=os.environ["API_KEY"])
+
+    def __call__(self, row):
+        return self.client.ask(row)
+"""
+# A pool calls a class as it would a function.
+_OF_POOLS = "create clients, open files and locks in a helper with @functools.cache that your function calls"
 
 # Runs when a job is opened. It is text because peers of every release must be able to run it. All modules are
 # imported first, as they were before the program changed them. One that is missing holds nothing to set.
@@ -112,20 +127,24 @@ def packed_captures(*, reseeds: bool = False) -> Iterator[list[Capture]]:
 
 def note_unopened(error: Exception, capture: Capture) -> None:
     """If a worker has failed to open the pickle of some variables, add them and their remedy to its error."""
-    from mapreduce.packing.user_code.state.getters import Getters
+    from mapreduce.packing.user_code.state.culprits import culprits_in
     from mapreduce.packing.user_code.state.unpicklable import is_unopenable
 
-    getters = Getters(capture.found.functions, lambda one: is_unopenable(one, str(error)))
-    if getters.culprits:
-        remedy = f"; {_PASTE}\n\n{edits}\n" if (edits := getters.edits()) else ""
-        error.add_note(f"workers cannot rebuild {' and '.join(getters.culprits)}{remedy}")
+    if culprits := culprits_in(capture.found.functions, lambda one: is_unopenable(one, str(error))):
+        error.add_note(f"workers cannot rebuild {' and '.join(culprits)}; {_CLASS_EXAMPLE}")
+
+
+def general_remedy(job: Job) -> str:
+    """Say how workers get their own of what cannot be pickled, whatever the script looks like."""
+    runs_calls = any(getattr(step.mapper, "runs_calls", False) for step in job.steps.values())
+    return _OF_POOLS if runs_calls else _CLASS_EXAMPLE
 
 
 def _pickled_with_names(job: Job, walk: JobWalk, met: list[object], named: dict[int, Any]) -> bytes:
     """Pickle a job that holds what cannot be pickled. Add to `named` what workers take from a module."""
     from mapreduce.packing.user_code.state import unpicklable
     from mapreduce.packing.user_code.state.client_modules import edits_for_module
-    from mapreduce.packing.user_code.state.getters import Getters
+    from mapreduce.packing.user_code.state.culprits import culprits_in
 
     held = unpicklable.held_by_modules(walk.copied_objects())
     obstacles = {place: unpicklable.why_not_by_name(place, walk.capture.found) for place in held}
@@ -135,16 +154,16 @@ def _pickled_with_names(job: Job, walk: JobWalk, met: list[object], named: dict[
     try:
         return _pickled(job, walk.capture, met, named)
     except Exception as error:  # a user's own __reduce__ may raise anything
-        getters = Getters(walk.capture.found.functions, lambda one: unpicklable.is_unpicklable(one, named))
-        culprits = getters.culprits
+        culprits = culprits_in(
+            walk.capture.found.functions, lambda one: unpicklable.is_unpicklable(one, named)
+        )
         remedy = next(filter(None, obstacles.values()), "")
         variables = unpicklable.script_globals_among(walk.copied_objects(), named)
-        if not remedy and (edits := getters.edits() or edits_for_module(variables, walk.copied_objects())):
+        if not remedy and (edits := edits_for_module(variables, walk.copied_objects())):
             remedy = f"{_PASTE}\n\n{edits}\n"
         if not culprits and not any(obstacles.values()):
             places = unpicklable.held_by_script(walk.copied_objects(), named)
             culprits = [f"the variable {name!r}{place}" for name, place in places.items()]
-            remedy = remedy or (_MOVE.format(", ".join(places)) if places else "")
         where = f", in {' and '.join(culprits)}" if culprits else ""
         raise UnpicklableVariable(f"{error}{where}", remedy) from error
 

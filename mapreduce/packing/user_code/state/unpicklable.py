@@ -2,8 +2,8 @@
 
 If one of the user's modules makes it when it is imported, workers take theirs from that module. So
 `from clients import client` works as `clients.client` does. Any other is refused, since running the script's
-statement again might truncate a file, or make a lock that excludes nobody. The user decides that, by pasting
-the statement's new form (`mapreduce.packing.user_code.state.getters`).
+statement again might truncate a file, or make a lock that excludes nobody. The user decides that, by moving
+the statement into a module (`client_modules`) or a class.
 
 Shell: looks at the modules of this process, and pickles their values on trial.
 """

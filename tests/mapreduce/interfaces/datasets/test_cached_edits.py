@@ -2,7 +2,6 @@
 
 import os
 import re
-import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -117,7 +116,7 @@ def test_a_prompt_to_which_the_user_has_returned_is_offered_before_a_later_one(r
 
 
 def test_versions_that_nothing_tells_apart_are_all_offered():
-    label(3, "a"), label(3, "b"), label(1, "a trial"), label(3, "c")
+    label(3, "a"), label(3, "b"), label(3, "c"), label(3, "a trial", act=lambda rows: rows.take(1))
     assert [label(1, "d", ignore_edits=text).rows for text in offered("d")] == [["c"], ["b"], ["a"]]
 
 
@@ -327,12 +326,8 @@ def test_a_trial_on_the_ring_does_not_end_the_reminder_to_copy():
     assert "warning" not in on_ring(3)
 
 
-def test_a_cache_beside_the_script_is_named_when_another_begins(monkeypatch):
-    monkeypatch.setattr(sys.modules["__main__"], "__file__", str(Path("label.py").absolute()), raising=False)
-    assert not label(2).warnings
-    Path("sub").mkdir()
-    monkeypatch.chdir("sub")
-    run = label(2)
-    assert run.warnings == run.events[:1]
-    assert "one beside the script has 2 results" in run.warnings[0]
-    assert not label(2).warnings
+def test_a_cache_that_begins_empty_says_where_before_the_first_call():
+    first, second = label(2), label(3)
+    assert f"begins empty in {os.path.abspath('.ringreduce')};" in first.events[0]
+    assert "ringreduce kept --fetch c" in first.events[0]
+    assert "begins empty" not in "".join(second.events)

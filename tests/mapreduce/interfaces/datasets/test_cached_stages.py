@@ -15,6 +15,7 @@ import ringreduce as rr
 from mapreduce.engines.engine import ThisMachine
 from mapreduce.engines.kept.cached_runs import run_with_caches
 from mapreduce.errors import EnvironmentFailed
+from mapreduce.packing.user_code.code import executing_user_code
 from mapreduce.tasks.caching import result_store
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.result_pickles import ResultPickles
@@ -64,12 +65,12 @@ def test_a_stored_row_is_not_passed_again_wherever_it_comes_from(method, functio
     Path("in").write_text("3\n2\n1\n0\n")
     assert getattr(rr.read("in").map(int), method)(function, cache="c").collect() == expected
     assert calls() == ["3"]
-    assert told == ["cache 'c': reused 0 rows, computed 3", "cache 'c': reused 3 rows, computed 1"]
+    assert told[1:] == ["cache 'c': reused 0 rows, computed 3", "cache 'c': reused 3 rows, computed 1"]
 
 
 def test_equal_rows_of_a_new_cache_are_not_called_reused(told):
     rr.items([1, 2, 1, 1], per_task=1_000).map(times, cache="c").count()
-    assert told == ["cache 'c': reused 0 rows, computed 2; their results also served 2 equal rows"]
+    assert told[1:] == ["cache 'c': reused 0 rows, computed 2; their results also served 2 equal rows"]
 
 
 def test_a_batch_holds_each_missing_row_once():
@@ -264,18 +265,20 @@ def test_explain_names_the_cache_and_makes_none():
 # -- edits ---------------------------------------------------------------------------------------------
 
 
-def test_an_edit_is_named_before_the_first_call_and_deletes_nothing():
+def test_an_edit_is_named_before_the_first_call_and_deletes_nothing(capsys):
     def run(count, factor, **options):
         with rr.session(inline=True, on_message=paid):
             return numbers(count).map(partial(times, factor=factor), cache="c", **options).collect()
 
     run(4, 2)
     calls()
-    for count in (1, 2):  # a trial does not end the warning
-        assert run(count, 3) == [0, 3][:count]
-        warning, _call, _summary = calls()
-        assert warning.startswith("warning: cache 'c' will not use 4 stored results: ")
-        assert 'has changed; undo that, or if they are still right, pass ignore_edits="' in warning
+    assert run(1, 3) == [0]
+    warning, _call, _summary = calls()
+    assert warning.startswith("warning: cache 'c' will not use 4 stored results: ")
+    assert 'has changed; undo that, or if they are still right, pass ignore_edits="' in warning
+    assert run(2, 3) == [0, 3]  # a trial does not end the warning, but only a task knows that a call follows
+    assert calls()[0] == "1"
+    assert warning.partition(" (stored")[0] in capsys.readouterr().err
     assert run(4, 2) == [0, 2, 4, 6]
     assert calls() == ["cache 'c': reused 4 rows, computed 0"]
     assert run(5, 5, ignore_edits=True) == [0, 3, 4, 6, 20]
@@ -377,7 +380,7 @@ def test_ctrl_c_says_what_is_safe(told):
 
     with pytest.raises(KeyboardInterrupt) as raised:
         numbers(4).map(interrupted, cache="c").count()
-    assert told == raised.value.__notes__ == ["2 results safe in cache 'c'"]
+    assert told[1:] == raised.value.__notes__ == ["2 results safe in cache 'c'"]
 
 
 def test_a_row_that_the_function_reports_as_skipped_is_tried_again():
@@ -423,7 +426,7 @@ def test_a_cache_that_fails_after_the_job_does_not_cost_its_rows(monkeypatch, to
 
     monkeypatch.setattr(LocalCaches, "settle", settle)
     assert numbers(2).map(paid, cache="c").collect() == [0, 1]
-    assert told[0].endswith("no answer")
+    assert told[1].endswith("no answer")
 
 
 @pytest.mark.parametrize(
@@ -482,4 +485,11 @@ def test_runs_of_a_script_share_results_of_its_classes_and_only_the_option_impor
         ended = subprocess.run(
             [sys.executable, f"{way}.py", way], capture_output=True, text=True, check=False
         )
-        assert (ended.stderr, ended.returncode) == (f"cache 'c': reused {summary}\n", 0)
+        *others, last = ended.stderr.splitlines()
+        assert (last, len(others), ended.returncode) == (f"cache 'c': reused {summary}", way == "workers", 0)
+
+
+def test_a_job_that_a_worker_starts_while_it_loads_waits_for_no_turn(monkeypatch):
+    monkeypatch.setattr(LocalCaches, "turn", None)
+    with pytest.raises(rr.JobDefinitionError, match="is being loaded"), executing_user_code("label.py"):
+        numbers(1).map(paid, cache="c").count()

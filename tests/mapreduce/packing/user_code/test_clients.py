@@ -1,4 +1,4 @@
-"""A global that cannot be pickled comes from its module, or the error says what to paste."""
+"""A global that cannot be pickled comes from its module, or the error says how to move it."""
 
 from __future__ import annotations
 
@@ -85,95 +85,52 @@ def pasted(source: str, error: str, label: str = "label.py") -> str:
     return "\n".join(lines)
 
 
-REWRITTEN = {
-    "a client": "client = Client('a')  # ours" + ASKS,
-    "an annotation": "client: Client = Client(\n    '''a\n b''',\n)" + ASKS,
-    "a chain": "llm = Client('a')\nclient = Client('b', inner=llm)" + ASKS,
-    "a helper's client": "llm = Client('a')\ndef make(): return Client('b', llm)\nclient = make()" + ASKS,
-    "two on a line": "a = Client('a')\nb = Client('b')\n"
-    "f = lambda row: 'é' + a.ask(row) + dict(b=b)['b'].ask(a.model)",
-    "later settings": "client = Client()\nK = 'k'\nclient.model = K\nclient.headers.update(k=1)" + ASKS,
-    "a use between": "client = Client()\nK = client.ask(1)\nclient.model = K" + ASKS,
-    "a wrapper": "client = Client('a')\nclient = Client('b', client)" + ASKS,
-    "branches": "if os.sep:\n    client = Client('a')\nelse:\n    client = Client('b')" + ASKS,
-    "a use by the script": "client = Client()" + ASKS + "client.ask(1)\nassert f(1)",
-    "a taken name": "get_client = 1\nclient = Client()\n"
-    "def f(row): return [client.ask(get_client) for _ in 'a']",
-    "an f-string": "client = Client()\ndef f(row): return f'client {client.ask(row)}'",
-    "a method": "client = Client()\nclass C:\n    def __call__(self, row): return client.ask(row)\nf = C()",
-    "a local of main": "def main():\n    client = Client('a')\n"
-    "    return lambda row: client.ask(row)\nf = main()",
-    "a dict of clients": "C = {n: Client(n) for n in 'ab'}\ndef f(row): return C['b'].ask(row)",
-}
-
-
-@pytest.mark.parametrize("name", REWRITTEN)
-def test_the_pasted_lines_can_be_sent_and_give_the_same_answer(name: str, run: Run) -> None:
-    source = HEAD + REWRITTEN[name]
-    function = run(source)
-    answer, error = function("row"), refusal(function)
-    assert "setup()" not in error
-    mended = run(pasted(source, error))
-    assert mended("row") == answer
-    assert packed(mended)
-
-
-def test_the_error_names_the_variable_and_its_line_but_no_value(run: Run, monkeypatch) -> None:
+@pytest.mark.parametrize(
+    ("source", "line"),
+    [
+        ("client = Client(os.environ['KEY'])" + ASKS, 3),
+        ("def other():\n    client = 1\nclient: Client = Client()" + ASKS, 5),
+        ("n = 1\nfor client in [Client('a')]: pass" + ASKS, 4),
+        ("def main():\n    client = Client()\n    return lambda row: client.ask(row)\nf = main()", 4),
+    ],
+)
+def test_the_error_names_the_variable_and_its_line_but_no_value(source, line, run, monkeypatch) -> None:
     monkeypatch.setenv("KEY", "sk-secret")
-    error = refusal(run(HEAD + "KEY = os.environ['KEY']\nclient = Client(KEY)\nclient.ask(1)" + ASKS))
-    assert "the variable 'client' (label.py, line 4) that f uses" in error
-    assert "    return Client(KEY)\n" in error
-    assert "If label.py, line 5 sets client up" in error
+    error = refusal(run(HEAD + source))
+    assert f"the variable 'client' (label.py, line {line}) that " in error
     assert "sk-secret" not in error
 
 
-def test_a_notebook_gets_the_edits_of_the_cells_that_ran_last(run: Run) -> None:
-    cells = [HEAD, "client = Client('old')", "client = Client('new')", "client.headers['a'] = 1", ASKS[1:]]
-    error = refusal(run(cells))
-    assert "(In[3], line 1)" in error
-    assert "old" not in error
-    mended = run([pasted(cell, error, f"In[{number}]") for number, cell in enumerate(cells, 1)])
-    assert mended(1) == "new{'a': 1}(1)"
+def test_a_notebook_is_told_the_cell_that_ran_last_and_the_example_of_a_class(run: Run, monkeypatch) -> None:
+    error = refusal(run([HEAD, "client = Client('old')", "n = 1\nclient = Client('new')", ASKS[1:]]))
+    assert "(In[3], line 2)" in error
+    monkeypatch.setenv("API_KEY", "a")
+    mended = run([HEAD, error.partition("\n\n")[2].replace("api_key=", ""), "f = Ask"])
+    assert mended()("row") == "a(row)"
     assert packed(mended)
 
 
-@pytest.mark.parametrize(
-    "source",
-    [
-        "client, n = Client(), 1",
-        "client = Client(); n = 1",
-        "client = Client()\nif os.sep:\n    client.model = 'a'",
-        "client = Client()\nfor client in [Client('a')]: pass",
-        "client = None\ndef load():\n    global client\n    client = Client()\nload()",
-    ],
-)
-def test_a_statement_that_a_getter_would_not_repeat_gets_no_edits(source: str, run: Run) -> None:
-    error = refusal(run(HEAD + source + ASKS))
-    assert "(label.py, line 3)" in error
-    assert error.endswith("@functools.cache that your function calls")
+def test_a_pool_is_not_advised_to_use_a_class(run: Run) -> None:
+    function = run(HEAD + "client = Client(); n = 1" + ASKS)
+    function.runs_calls = True
+    assert refusal(function).endswith("@functools.cache that your function calls")
 
 
-@pytest.mark.parametrize(
-    "source",
-    [
-        "P = 'a'\nclient = Client(P)\nP = 'b'",
-        "P = {'model': 'a'}\nclient = Client(**P)\nP['model'] = 'b'",
-        "llm = Client('a')\nclient = Client('c', llm)\nllm = Client('b')",
-        "def make(): return Client(P)\nP = 'a'\nclient = make()\nP = 'b'",
-    ],
-)
-def test_no_getter_is_offered_that_would_read_a_later_value_of_a_variable(source: str, run: Run) -> None:
-    assert "paste" not in refusal(run(HEAD + source + ASKS))
+GETTER = """\
+import functools
+@functools.cache
+def get_client():
+    return Client('a')
+client = get_client()
+def f(row): return get_client().ask(row)
+"""
 
 
 def test_calling_a_getter_is_no_edit_but_editing_it_is(run: Run) -> None:
-    source = HEAD + "client = Client('a')" + ASKS
-    mended = pasted(source, refusal(run(source)))
-    uncalled = mended.replace("client = get_client()", "")
-    called, fresh, edited = (
-        version_of(run(one), 1, {}) for one in (mended, uncalled, mended.replace("'a'", "'b'"))
-    )
+    sources = GETTER, GETTER.replace("client = get_client()", ""), GETTER.replace("'a'", "'b'")
+    called, fresh, edited = (version_of(run(HEAD + one), 1, {}) for one in sources)
     assert called.digest == fresh.digest != edited.digest
+    assert packed(run(HEAD + GETTER))
 
 
 @pytest.mark.parametrize(
@@ -246,14 +203,14 @@ def test_a_client_that_no_function_names_is_named_with_a_remedy_that_works(funct
     )
     held = "def held(one): return lambda row: one.ask(row)\n"
     with pytest.raises(
-        JobDefinitionError, match=r"'client' \(label.py, line 3\).*from clients import client"
+        JobDefinitionError, match=r"'client' \(label.py, line 3\).*make your function a class"
     ):
         run(HEAD + "client = Client('a')\n" + rest, held)
     moved = run(HEAD + "from own_clients import client\n" + rest, held + "client = Client('a')")
     assert moved("row") == "a(row)"
 
 
-def test_a_client_whose_pickle_does_not_open_gets_lines_to_paste(run: Run) -> None:
+def test_a_client_whose_pickle_does_not_open_is_named(run: Run) -> None:
     odd = "class Odd(Client):\n    def __reduce__(self): return int, ('no number',)\n"
     source = (
         "from own_clients import Odd\nimport os\nclient = Odd('a')\nf = lambda row: os.sep + client.ask(row)"
@@ -263,8 +220,7 @@ def test_a_client_whose_pickle_does_not_open_gets_lines_to_paste(run: Run) -> No
     (note,) = (
         one for one in raised.value.__notes__ if "rebuild the variable 'client' (label.py, line 3)" in one
     )
-    assert "os()" not in note
-    assert b"no number" not in packed(run(pasted(source, note), odd))
+    assert "class Ask:" in note
 
 
 SCRIPT = """
@@ -410,13 +366,14 @@ def moved(source: str, run: Run) -> tuple[Any, str]:
     "source",
     [
         "M = 'a'\nllm = Client(M)\nclient = Client('b', llm)\nf = client.ask",
+        "client = Client('a')  # ours" + ASKS,
         "client, n = Client('a'), 1" + ASKS,
         "client = Client('a')" + HOLDS,
         "import argparse\npart = argparse.Namespace(ask=str)\nclient = Client('b', part)\nf = client.ask",
         "client = Client()\nif os.sep:\n    client.model = 'a'\n    client.headers.update(a=1)" + ASKS,
     ],
 )
-def test_a_client_without_a_getter_gets_a_module_to_paste(source: str, run: Run) -> None:
+def test_a_client_gets_a_module_to_paste(source: str, run: Run) -> None:
     function, error = moved(source, run)
     (module,) = re.findall(r"# clients_*.py, a new file:((?:\n.+)*)", error)
     script = re.sub(r"from clients_* import", "from own_clients import", pasted(HEAD + source, error))
@@ -446,7 +403,7 @@ def test_no_module_is_offered_that_would_do_more_or_less_than_the_script(source:
 
 def test_a_refused_client_gets_no_warning_about_edits(run: Run, capfd: pytest.CaptureFixture[str]) -> None:
     function = run("client = (one for one in 'a')\ndef f(row): return next(client)")
-    with rr.session(workers=1), pytest.raises(JobDefinitionError, match="paste"):
+    with rr.session(workers=1), pytest.raises(JobDefinitionError, match="build its own"):
         rr.items([1]).map(function, cache="labels").collect()
     assert "may miss an edit" not in capfd.readouterr().err
 

@@ -12,6 +12,7 @@ import json
 import os
 import re
 import signal
+from ast import literal_eval
 from collections import Counter
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
@@ -28,7 +29,7 @@ from tests.mapreduce.tasks.caching.journaled_service import Row, Service, is_poo
 
 METHODS = ("map", "flat_map", "filter", "map_batches")
 FORMATS = ("items", "json", "jsonl", "jsonl.gz", "csv", "parquet")
-EDITS = 3
+EDITS = 4
 TRIAL_ROWS = 4
 
 Origin = tuple[int, int] | None  # the edit and the run of a stored result; None if there is none
@@ -62,15 +63,37 @@ class History:
             self.run(self.random.choice(["", *faults]))
         self.run("")
 
-    def run(self, fault: str, peer_pid: int = 0) -> None:
+    def run_edits(self) -> None:
+        """Make three edits in a row, and return to earlier code. Each is tried, mended or run anew."""
+        order = self.random.sample(range(EDITS), EDITS)
+        latest: list[int] = []  # the edits whose results the last whole run has used
+        for number, edit in enumerate([*order, self.random.choice(order[:-1])]):
+            self._edit, self._ignore_edits = edit, False
+            action = self.random.choice(["trial", "mend", "mend", "anew"]) if latest else "anew"
+            if action == "mend":
+                self._ignore_edits = self._first_offer()
+                assert number == EDITS or self._accepted() == [edit, *latest]
+            self.run("trial" if action == "trial" else "", is_drawn=False)
+            latest = latest if action == "trial" else self._accepted()
+
+    def _first_offer(self) -> str | bool:
+        with ringreduce.session(keep_in=self._folder, **self._options):
+            lines = self._cached(ringreduce.items(self._rows), "").explain()
+        return "".join(re.findall(r'will not use .*?ignore_edits="(.*?)"', lines)) or False
+
+    def run(self, fault: str, peer_pid: int = 0, *, is_drawn: bool = True) -> None:
         """Change something, run, and check.
 
         Args:
             fault: It is "", "trial", "error", "interruption", "crash" or "lost peer".
+            is_drawn: The edit and the options are drawn. Otherwise the run only gets a new row.
         """
         self._runs += 1
-        self._change()
-        self._choose_options()
+        if is_drawn:
+            self._change()
+            self._choose_options()
+        else:
+            self._rows = [{"n": 50 + self._runs, "text": "new"}, *self._rows]
         doomed = {"n": 100 + self._runs, "text": "new"}  # no run has stored it, so the fault does happen
         is_faulty = fault not in ("", "trial")
         if is_faulty:
@@ -172,7 +195,8 @@ class History:
         """Return the edits whose results count, today's first."""
         if self._ignore_edits is True:
             return [self._edit, *(edit for edit in range(EDITS) if edit != self._edit)]
-        named = [self._digits.index(digits) for digits in (self._ignore_edits or "").split("-") if digits]
+        text = (self._ignore_edits or "").partition("+")[0]  # the service reads files that change
+        named = [self._digits.index(digits) for digits in text.split("-") if digits]
         return named if named[:1] == [self._edit] else [self._edit]
 
     def _found(self, row: str) -> set[Origin]:
@@ -233,5 +257,9 @@ class History:
             for row in rows if event == "ended" else ():
                 for edit in self._accepted():
                     origin = (edit, self._runs) if edit == self._edit else None
-                    before = set() if is_sure else self._stored.get((row, edit), {None})
+                    before = self._stored.get((row, edit), {None})
+                    if is_sure:  # `redo` replaces no result of another edit that passes its test
+                        before = {
+                            one for one in before if not origin and self._serves(one, literal_eval(row))
+                        }
                     self._stored[row, edit] = before | {origin}

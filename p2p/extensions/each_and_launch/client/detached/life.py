@@ -18,6 +18,7 @@ from mapreduce.context import task
 from mapreduce.extensions.each_and_launch.launch import Script
 from mapreduce.extensions.each_and_launch.mentions import paths_in
 from mapreduce.extensions.each_and_launch.second_opinion import try_elsewhere
+from mapreduce.plan import PROJECT_VARIABLE
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.our_files import OUR_ROOT
@@ -146,6 +147,7 @@ def _command(plan: Plan, folder: LifeFolder, situation: Situation, side_file: st
         START_VARIABLE: json.dumps([options, plan.command_start, later_values]),
         "PYTHONPATH": os.pathsep.join([START_FOLDER, module_path]),
         "PWD": directory,
+        PROJECT_VARIABLE: plan.seen.project,
         "XDG_STATE_HOME": folder.for_script(_STATE),
     }
     entrance = replace(

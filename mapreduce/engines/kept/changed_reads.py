@@ -1,0 +1,174 @@
+"""Compares what a cache's calls have read with what this machine has; see `mapreduce.tasks.caching.reads`.
+
+Theory
+------
+====================================  ==========================================  ==========================
+the workers had                       and now                                     then
+====================================  ==========================================  ==========================
+the user's variable or file           it differs                                  a warning
+none or their own, and the run has    it is sent                                  their results are computed
+failed for that                                                                   again
+                                      it is still not sent                        the run fails again
+none or their own, without a failure  the user's differs                          a warning
+the same, but only a library asked    the user's differs, and is sent             a warning
+====================================  ==========================================  ==========================
+
+Only the client knows that a run has failed, so it notes that afterwards. If it dies first, the change gets
+its warning. A file that is missing here proves nothing: the script may have been started elsewhere.
+
+Shell: looks at this machine's variables and files.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import cache
+from typing import NamedTuple
+
+from mapreduce.system.machine import current_directory
+from mapreduce.system.sharing.lazy_share import current_share
+from mapreduce.system.sharing.paths import is_below
+from mapreduce.tasks.caching.notes import FAILED, MENDED, note, noted
+from mapreduce.tasks.caching.read_states import state_of_file, state_of_variable
+from mapreduce.tasks.caching.reads import (
+    FILE,
+    PEER,
+    USER,
+    VARIABLE,
+    Read,
+    reads_in,
+)
+from mapreduce.tasks.caching.result_entries import Stored
+from mapreduce.tasks.noticing import notices
+from mapreduce.tasks.noticing.notices import Notice
+
+__all__ = ["Lack", "UsersSide", "lacks_in"]
+
+
+class Lack(NamedTuple):
+    """Something that workers lacked in a run that has failed for it.
+
+    Attributes:
+        read: This is the workers' note. For a file it may name a folder of `subject`.
+        subject, host: The failure has named these.
+        rows: The run has stored at most so many results.
+        is_mended: A whole run has had it since.
+    """
+
+    version: bytes
+    read: Read
+    subject: str
+    host: str
+    rows: int
+    began_ns: int
+    is_mended: bool = False
+
+    @property
+    def note(self) -> str:
+        """The note of the failure."""
+        return note(FAILED, *self.read, self.subject, self.host, str(self.rows), str(self.began_ns))
+
+    @property
+    def mended_note(self) -> str:
+        """The note that ends its announcements."""
+        return note(MENDED, self.subject, str(self.began_ns))
+
+
+def lacks_in(stored: Stored) -> Iterator[Lack]:
+    """Yield those that a version has noted."""
+    for *read, subject, host, rows, began_ns in noted(stored.ingredients, FAILED):
+        lack = Lack(stored.version, Read(*read), subject, host, int(rows), int(began_ns))
+        yield lack._replace(is_mended=lack.mended_note in stored.ingredients)
+
+
+class UsersSide:
+    """The variables and files of one job's user.
+
+    Args:
+        sent: These are the variables of the option `env`.
+        is_local: The workers have all that this machine has.
+    """
+
+    def __init__(self, sent: Mapping[str, str], *, is_local: bool) -> None:
+        self._sent = sent
+        self._is_local = is_local
+        ticket = current_share()
+        self._shared = None if ticket is None else ticket.shared
+        self._project = self._shared.project if self._shared else current_directory()
+        self._state = cache(self._look_at)
+
+    def changed(self, used: Iterable[Stored], version: bytes) -> dict[tuple[str, str], str]:
+        """Return what differs and costs no call: a digest of today's state, by kind and name."""
+        changed = {}
+        for stored in used:
+            failed = {lack.read for lack in lacks_in(stored)}
+            for read in reads_in(stored.ingredients):
+                is_same = self._digest(read, stored.version) == read.digest
+                if not is_same and read not in failed and self._is_comparable(read):
+                    changed[read[:2]] = self._digest(read, version)
+        return changed
+
+    def lacks(self, used: Iterable[Stored]) -> tuple[list[Lack], list[Lack]]:
+        """Return the lacks that this machine can remove: those that the job sends, and the others."""
+        lacks = [
+            lack for stored in used for lack in lacks_in(stored) if self._differs(lack.read, lack.version)
+        ]
+        sent = [lack for lack in lacks if self._is_given(lack.read.kind, lack.subject)]
+        return sent, [lack for lack in lacks if lack not in sent]
+
+    def notice_of(self, lack: Lack) -> Notice:
+        """Return what a worker would report that still has this lack."""
+        if lack.read.kind == VARIABLE:
+            return Notice(notices.VARIABLE, lack.subject, "other" if lack.read.digest else "", lack.host)
+        return Notice(notices.READ, os.path.relpath(self._location(lack.subject)), "", lack.host)
+
+    def lacks_behind(
+        self, failures: Sequence[Notice], stored: Stored, rows: int, began_ns: int
+    ) -> list[Lack]:
+        """Return the lacks of a version for which a run has failed."""
+        lacks = []
+        for read in reads_in(stored.ingredients):
+            failure = next((one for one in failures if self._is_cause(read, one)), None)
+            if failure is not None and read.origin != USER and self._differs(read, stored.version):
+                subject = failure.subject
+                if read.kind == FILE and not os.path.isabs(subject):
+                    subject = os.path.relpath(subject, self._project)
+                lacks.append(Lack(stored.version, read, subject, failure.host, rows, began_ns))
+        return lacks
+
+    def _is_cause(self, read: Read, failure: Notice) -> bool:
+        if failure.kind in (notices.VARIABLE, notices.DEFAULT):
+            return read[:2] == (VARIABLE, failure.subject)
+        return read.kind == FILE and is_below(os.path.abspath(failure.subject), self._location(read.name))
+
+    def _is_comparable(self, read: Read) -> bool:
+        if not self._state(read.kind, read.name):
+            return (read.kind, read.origin) == (VARIABLE, USER)
+        if read.origin == USER or self._is_given(read.kind, read.name):
+            return True
+        location = self._location(read.name)
+        is_of_project = is_below(location, self._project) and os.path.isfile(location)
+        return read.origin == PEER and (read.kind == VARIABLE or is_of_project)
+
+    def _differs(self, read: Read, version: bytes) -> bool:
+        return self._digest(read, version) not in ("", read.digest)
+
+    def _digest(self, read: Read, version: bytes) -> str:
+        return Read.of(read.kind, read.name, self._state(read.kind, read.name), read.origin, version).digest
+
+    def _look_at(self, kind: str, name: str) -> bytes:
+        if kind == VARIABLE:
+            return state_of_variable(name, self._sent.get(name, os.environ.get(name)))
+        return state_of_file(self._location(name))
+
+    def _is_given(self, kind: str, name: str) -> bool:
+        if self._is_local:
+            return True
+        if kind == VARIABLE:
+            return name in self._sent
+        shared_name = self._shared.name_of(self._location(name)) if self._shared else None
+        return self._shared is not None and shared_name is not None and self._shared.covers(shared_name)
+
+    def _location(self, name: str) -> str:
+        return os.path.normpath(os.path.join(self._project, name))

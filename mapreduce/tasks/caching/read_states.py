@@ -1,0 +1,56 @@
+"""What counts of a variable or a file that cached calls have read. A new key or token is no change.
+
+Shell: reads files.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+from hashlib import blake2b
+
+__all__ = ["is_secret", "state_of_file", "state_of_variable"]
+
+WHOLE_BYTES = 1 << 20  # of a larger file, such as a model, only samples count
+SAMPLES = 16
+
+_SECRET = r"(?:api[-_]?|(?<![a-z]))(?:key(?:_id)?|token|secrets?|password|passwd|auth|credentials?)"
+_SECRET_NAME = re.compile(rf"(?i){_SECRET}(?:\.\w+)?$|netrc$|\.pem$")
+_SECRET_SETTING = re.compile(
+    rf"""(?i)({_SECRET}["']?[ \t]*[=:])[ \t]*(?:"[^"\n]*"|'[^'\n]*'|\S+[ \t]*$)""".encode(), re.MULTILINE
+)
+_LOCAL_PORT = re.compile(rb"(localhost|127\.0\.0\.1):\d+")  # a local server may get another at each start
+_PRESENT = b"present"
+
+
+def is_secret(name: str) -> bool:
+    """Whether a variable or a file seems to hold a key or a token, which may change at any time."""
+    return bool(_SECRET_NAME.search(name))
+
+
+def state_of_variable(name: str, value: str | None) -> bytes:
+    """Return what counts of a value; nothing if the variable is not set."""
+    if value is None:
+        return b""
+    return _PRESENT if is_secret(name) else _state_of(os.fsencode(value))
+
+
+def state_of_file(path: str) -> bytes:
+    """Return what counts of a file's content; nothing if it is missing, or cannot be read."""
+    if is_secret(path) or not os.path.isfile(path):
+        return _PRESENT if os.path.exists(path) else b""
+    try:
+        with open(path, "rb", buffering=0) as file:
+            size_bytes = os.fstat(file.fileno()).st_size
+            if size_bytes <= WHOLE_BYTES:
+                return _state_of(_SECRET_SETTING.sub(rb"\1", file.read()))
+            sample_bytes = WHOLE_BYTES // SAMPLES
+            starts = ((size_bytes - sample_bytes) * number // (SAMPLES - 1) for number in range(SAMPLES))
+            samples = b"".join(os.pread(file.fileno(), sample_bytes, start) for start in starts)
+            return blake2b(b"%d %b" % (size_bytes, samples)).digest()
+    except OSError:
+        return b""
+
+
+def _state_of(content: bytes) -> bytes:
+    return blake2b(_LOCAL_PORT.sub(rb"\1", content)).digest()

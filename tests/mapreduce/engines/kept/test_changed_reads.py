@@ -1,0 +1,186 @@
+"""Results for which workers lacked something, on an engine that stands for a peer."""
+
+import os
+from contextlib import chdir
+from pathlib import Path
+from unittest import mock
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.engines.kept import cache_use
+from mapreduce.engines.kept.cached_runs import run_with_caches
+from mapreduce.packing.user_code.code import Code
+from mapreduce.packing.user_code.environment import Environment
+from mapreduce.system import difference_rule
+from mapreduce.system.sharing.lazy_share import planning_with
+from mapreduce.system.sharing.paths import shared_paths
+from mapreduce.tasks.caching import read_watch
+from mapreduce.tasks.caching.local_caches import LocalCaches
+from mapreduce.tasks.noticing import differences, notices
+from mapreduce.tasks.noticing.notices import Notice
+from mapreduce.tasks.noticing.this_machine import value_mark
+from tests.mapreduce.interfaces.datasets.test_cached_stages import Elsewhere
+
+CALLS = []
+
+
+class Peer(Elsewhere):
+    """It has a folder and a variable of its own, and reports `notice` if it makes a call."""
+
+    def __init__(self, model, notice, is_shared):
+        self._model, self._notice, self._is_shared = model, notice, is_shared
+
+    def caches(self, _options):
+        return LocalCaches(Path("../ring").absolute())
+
+    def run(self, job, inputs, options):
+        sent = options.get("env") or {}
+        code = Code(
+            job=b"",
+            sys_path=("/code",),
+            has_caches=True,
+            environment=Environment((*sent.items(),), is_elsewhere=True),
+        )
+        with mock.patch.dict(os.environ), chdir("." if self._is_shared else "../peer"):
+            os.environ.pop("MODEL", None)
+            os.environ.update({"MODEL": self._model} if self._model else {})
+            read_watch.watch_job(code)
+            try:
+                result = super().run(job, inputs, options)
+            finally:
+                read_watch.watch_job(Code(job=b""))
+        if CALLS and self._notice:
+            differences.tell([self._notice.line()])
+        return result
+
+
+class Run:
+    def __init__(self, function, rows, *, model=None, notice=None, share=None, cache=(), **options):
+        self.lines = []
+        job = rr.items(rows, per_task=1_000).map(function, cache="c", **dict(cache)).job()
+        options |= {"inline": True, "on_message": self.lines.append}
+        CALLS.clear()
+        with (
+            mock.patch.object(difference_rule, "fail") as fail,
+            planning_with(shared_paths(share) if share else None),
+            run_with_caches(Peer(model, notice, bool(share)), job, (), options),
+        ):
+            self.has_failed = fail.called
+        self.calls = CALLS[:]
+        self.warnings = [line for line in self.lines if line.startswith("warning")]
+
+
+@pytest.fixture(autouse=True)
+def _under_the_stand_in(tmp_path, monkeypatch):
+    for folder in ("project/data", "peer"):
+        (tmp_path / folder).mkdir(parents=True)
+    monkeypatch.chdir(tmp_path / "project")
+    monkeypatch.setenv("MODEL", "large")
+    monkeypatch.setattr(difference_rule._Process, "stand_in_since_s", 1.0)
+    monkeypatch.setattr(difference_rule._Process, "project", os.getcwd())
+
+
+def pay(row):
+    __import__("sys").modules[__name__].CALLS.append(row)  # the version must not count the list
+
+
+def ask(row):
+    pay(row)
+    return os.getenv("MODEL", "mini"), os.getenv("UNSET_EVERYWHERE")
+
+
+def lacking(rows, model=None):
+    return Run(ask, rows, model=model, notice=Notice(notices.VARIABLE, "MODEL", value_mark(model), "m2"))
+
+
+SENT = {"env": {"MODEL": "large"}}
+
+
+@pytest.mark.parametrize("model", [None, "the peer's"])
+def test_only_the_results_of_workers_that_lacked_a_variable_are_computed_again_once_it_is_sent(model):
+    Run(ask, [0], **SENT), Run(ask, [1], model="large")
+    assert lacking([2, 3], model).has_failed
+    mended = Run(ask, range(4), **SENT)
+    assert mended.calls == [2, 3]
+    assert mended.warnings == [
+        "warning: cache 'c' computes up to 2 results again, for which workers lacked your `MODEL`"
+    ]
+    again = Run(ask, range(4), **SENT)
+    assert (again.calls, again.warnings, again.has_failed) == ([], [], False)
+
+
+def test_a_rerun_that_still_lacks_it_pays_nothing_and_fails_again_unless_the_user_lacks_it_too(monkeypatch):
+    lacking([0])
+    again = lacking([0])
+    assert (again.calls, again.has_failed) == ([], True)
+    monkeypatch.delenv("MODEL")
+    alike = Run(ask, [0])
+    assert (alike.calls, alike.warnings, alike.has_failed) == ([], [], False)
+
+
+def test_a_trial_does_not_end_the_failure_and_a_later_row_is_still_computed_again():
+    lacking([0, 1, 2])
+    assert Run(ask, [0, 1, 2], limit=1, **SENT).calls == [0]
+    assert lacking([0, 1, 2]).has_failed
+    assert Run(ask, [0, 1], **SENT).calls == [1]
+    assert not Run(ask, [0, 1]).has_failed
+    assert Run(ask, [0, 1, 2], **SENT).calls == [2]
+
+
+def test_without_a_failure_a_variable_that_is_sent_later_costs_no_call_and_gets_a_warning(monkeypatch):
+    monkeypatch.setattr(difference_rule._Process, "stand_in_since_s", 0.0)
+    assert not lacking([0]).has_failed
+    for run in (Run(ask, [0]), Run(ask, [0], **SENT)):
+        assert (run.calls, "another value of the variable `MODEL`" in run.warnings[0]) == ([], True)
+
+
+def test_a_variable_that_only_the_peers_have_is_no_change(monkeypatch):
+    monkeypatch.delenv("MODEL")
+    Run(ask, [0], model="the peer's")
+    assert not Run(ask, [0], model="the peer's").warnings
+
+
+def test_a_fallback_does_not_bring_back_a_result_that_lacked_something():
+    def call(row):
+        if os.getenv("MODEL"):
+            raise LookupError
+        pay(row)
+
+    fallen = []
+    options = {"fallback": lambda row, _: fallen.append(row), "max_attempts": 1}
+    Run(call, [0], notice=Notice(notices.VARIABLE, "MODEL", "", "m2"), cache=options)
+    Run(call, [0], cache=options, **SENT)
+    assert fallen == [0]
+
+
+def transcribe(path):
+    pay(path)
+    try:
+        return Path(path).read_text() if path else ""
+    except OSError:
+        return ""
+
+
+@pytest.mark.parametrize("folder", ["data/", ""])
+def test_the_results_of_rows_whose_files_were_missing_are_computed_again_once_these_are_shared(folder):
+    paths = [f"{folder}{number}.txt" for number in range(2 * read_watch.MAX_NOTED)]
+    for path in paths:
+        Path(path).write_text("text")
+    assert Run(transcribe, ["", *paths], notice=Notice(notices.READ, paths[0], "@1", "m2")).has_failed
+    assert Run(transcribe, paths).has_failed
+    mended = Run(transcribe, ["", *paths], share=[f"{folder}*.txt"])
+    assert (mended.calls, len(mended.warnings)) == (paths, 1)
+    assert not Run(transcribe, paths, share=[f"{folder}*.txt"]).calls
+
+
+@pytest.mark.parametrize(
+    ("rows", "counts_down"), [(cache_use.MANY_RESULTS, False), (cache_use.MANY_RESULTS + 1, True)]
+)
+def test_many_such_results_get_the_countdown(rows, counts_down, monkeypatch):
+    monkeypatch.setattr(cache_use, "_is_interactive", lambda: True)
+    monkeypatch.setattr(cache_use.time, "sleep", lambda _: None)
+    lacking(range(rows))
+    assert (
+        any("the calls begin in 15 s" in line for line in Run(ask, range(rows), **SENT).lines) is counts_down
+    )

@@ -1,0 +1,262 @@
+"""A change of what cached calls have read gets a warning, and costs no call."""
+
+import functools
+import os
+import subprocess
+import sys
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.tasks.caching import read_states, read_watch
+from mapreduce.tasks.caching.local_caches import LocalCaches
+from mapreduce.tasks.caching.named_by_rows import is_named_by
+from mapreduce.tasks.caching.read_states import is_secret, state_of_file, state_of_variable
+from mapreduce.tasks.caching.reads import (
+    FILE,
+    LIBRARY,
+    PEER,
+    USER,
+    VARIABLE,
+    Read,
+    has_tag,
+    reads_in,
+    trailer_of,
+)
+from tests.mapreduce.interfaces.datasets.test_cached_edits import Run
+from tests.mapreduce.interfaces.datasets.test_cached_stages import paid
+
+
+@pytest.fixture(autouse=True)
+def _in_own_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(path, text):
+    """The file is older than any job that follows."""
+    Path(path).parent.mkdir(exist_ok=True)
+    Path(path).write_text(text)
+    os.utime(path, (1, 1))
+
+
+def cached(function, rows=(1, 2), **options):
+    return Run(lambda: rr.items(rows, per_task=1_000).map(function, cache="c", **options))
+
+
+def noted():
+    return {
+        read.name
+        for one in LocalCaches(".ringreduce").settle("c").versions
+        for read in reads_in(one.ingredients)
+    }
+
+
+def by_variable(row):
+    return os.getenv("MODEL", "mini"), paid(row)
+
+
+async def awaited(row):
+    return by_variable(row)
+
+
+class Built:
+    def __init__(self):
+        self.model = os.getenv("MODEL")
+
+    def __call__(self, row):
+        return self.model, paid(row)
+
+
+@pytest.mark.parametrize(("before", "after"), [("a", "b"), (None, "b"), ("a", None)])
+@pytest.mark.parametrize(
+    ("function", "options"),
+    [
+        (by_variable, {}),
+        (by_variable, {"threads": True}),
+        (awaited, {}),
+        (Built, {}),
+        (Built, {"threads": True}),
+    ],
+)
+def test_a_changed_variable_is_named_until_a_text_accepts_it(function, options, before, after, monkeypatch):
+    def run(value, **more):
+        monkeypatch.delenv("MODEL", raising=False)
+        if value is not None:
+            monkeypatch.setenv("MODEL", value)
+        return cached(function, **options, **more)
+
+    assert run(before).warnings == run(before).warnings == []
+    changed = run(after)
+    assert changed.calls == []
+    assert "another value of the variable `MODEL`;" in changed.warnings[0]
+    assert not run(after, ignore_edits=changed.texts[0]).warnings
+    assert run("a third", ignore_edits=changed.texts[0]).warnings
+    assert run(after, ignore_edits=True).warnings
+
+
+def test_a_variable_of_the_option_env_counts_with_the_value_that_is_sent():
+    def run(model):
+        return Run(lambda: rr.items([1]).map(by_variable, cache="c"), env={"MODEL": model}).warnings
+
+    assert [bool(run(model)) for model in "aab"] == [False, False, True]
+
+
+def by_file(row):
+    return Path("prompt.txt").read_text() if os.path.exists("prompt.txt") else "", paid(row)
+
+
+@pytest.mark.parametrize("before", ["old", None])
+def test_a_changed_or_new_file_is_named(before):
+    if before:
+        write("prompt.txt", before)
+    assert cached(by_file).warnings == cached(by_file).warnings == []
+    write("prompt.txt", "new")
+    changed = cached(by_file)
+    assert (changed.calls, "other content in the file `prompt.txt`;" in changed.warnings[0]) == ([], True)
+    assert "`prompt.txt`" in Run(lambda: rr.items([1]).map(by_file, cache="c"), rr.Dataset.explain).rows
+
+
+def test_a_moved_project_and_a_start_in_another_folder_do_not_warn(monkeypatch):
+    Path("first").mkdir()
+    monkeypatch.chdir("first")
+    write("prompt.txt", "old")
+    cached(by_file)
+    monkeypatch.chdir("..")
+    os.rename("first", "second")
+    for folder, keep_in in ((".", "second/.ringreduce"), ("second", ".ringreduce")):
+        monkeypatch.chdir(folder)
+        run = Run(lambda: rr.items([1]).map(by_file, cache="c"), keep_in=keep_in)
+        assert run.calls == run.warnings == []
+
+
+def test_the_notes_hold_no_value_and_no_unsalted_digest(monkeypatch):
+    monkeypatch.setenv("MODEL", "a-rare-model")
+    cached(lambda row: len(os.environ["MODEL"]))
+    cached(lambda row: -len(os.environ["MODEL"]))
+    first, second = (reads_in(one.ingredients) for one in LocalCaches(".ringreduce").settle("c").versions)
+    assert first[0].digest != second[0].digest
+    assert not any(b"a-rare-model" in path.read_bytes() for path in Path(".ringreduce").rglob("*.table"))
+
+
+def test_keys_proxies_the_files_of_rows_and_written_files_are_not_noted(monkeypatch):
+    def call(row):
+        os.getenv("SERVICE_API_KEY"), os.getenv("https_proxy"), os.getenv("HOME"), os.getenv("MAX_TOKENS")
+        Path("token.json").read_text(), Path(f"docs/{row}.txt").read_text(), Path("prompt.txt").read_text()
+        Path("spent").write_text(Path("spent").read_text() + "$")
+        if not os.path.exists("made"):
+            subprocess.run([sys.executable, "-Sc", "open('ma' + 'de', 'w'); open('new', 'w')"], check=True)
+        (
+            Path("new").read_text(),
+            Path(rr.task.side_file("side")).read_text(),
+            os.path.exists("/etc/no such file"),
+        )
+
+    for path in ("token.json", "docs/1.txt", "docs/2.txt", "prompt.txt", "spent", "side"):
+        write(path, "old")
+    Run(lambda: rr.items([1, 2], per_task=2).map(call, cache="c"), side_files={"side": "side"})
+    assert noted() == {"MAX_TOKENS", "prompt.txt"}
+
+
+def test_a_file_that_a_later_call_writes_is_no_longer_compared():
+    def call(row):
+        text = Path("memo").read_text()
+        if row == 2:
+            Path("memo").write_text(text + "more")
+
+    write("memo", "old")
+    cached(call)
+    assert not cached(call).warnings
+
+
+@functools.cache
+def get_model():
+    return os.getenv("MODEL")
+
+
+def test_other_functions_count_only_through_a_getter():
+    get_model.cache_clear()
+
+    def rows():
+        before = rr.items([1]).map(lambda row: (os.getenv("BEFORE"), get_model(), row))
+        return before.map(lambda *row: get_model(), cache="c").map(lambda row: os.getenv("AFTER"))
+
+    Run(rows)
+    assert noted() == {"MODEL"}
+
+
+def test_the_notes_are_bounded_and_rows_do_not_use_up_the_room():
+    def call(row):
+        os.path.exists(f"docs/{row}.txt"), os.getenv(f"V{row}")
+        return os.path.exists(f"{row}-other.txt") if row > 100 else None
+
+    cached(call, range(200))
+    assert len(noted()) == 2 * read_watch.MAX_NOTED
+    assert "101-other.txt" in noted()
+
+
+@dataclass
+class Talk:
+    file: Path
+
+
+@pytest.mark.parametrize(
+    ("row", "path", "expected"),
+    [
+        ("data/a.mp3", "/home/me/data/a.mp3", True),
+        ({"id": 17, "text": "prompt it"}, "docs/17.txt", True),
+        ((3, [17]), "docs/page_0017.tar.gz", True),
+        (Talk(Path("./talks/a")), "talks/a/text", True),
+        ("v1.2", "notes/v1.2.md", True),
+        ({"id": 17, "text": "the prompt.txt"}, "prompt.txt", False),
+        (1, "prompt1.txt", False),
+        ("t.txt", "prompt.txt", False),
+        (True, "1.txt", False),
+    ],
+)
+def test_a_row_names_a_file_by_its_path_folder_or_stem(row, path, expected):
+    assert is_named_by([row], path) is expected
+
+
+def test_a_name_says_whether_it_holds_a_secret():
+    secrets = (
+        "OPENAI_API_KEY HF_TOKEN AWS_ACCESS_KEY_ID APIKEY DB_PASSWORD auth/credentials.json a.pem key.txt"
+    )
+    others = "MAX_TOKENS TOKEN_LIMIT KEYWORDS MONKEY AUTHOR tokenizer.json keys/prompt.txt .env"
+    assert [name for name in f"{secrets} {others}".split() if is_secret(name)] == secrets.split()
+
+
+@pytest.mark.parametrize(
+    "form", ["API_KEY={}\nMODEL={}\n", '{{"api_key": "{}", "model": "{}"}}', "llm:\n  token: {}\n  model: {}"]
+)
+def test_a_new_key_in_a_file_of_settings_is_no_change_but_a_new_model_is(form):
+    def state(key, model):
+        write("settings", form.format(key, model))
+        return state_of_file("settings")
+
+    assert state("old", "mini") == state("new", "mini") != state("new", "large")
+
+
+def test_a_local_server_may_get_another_port():
+    first, second, other = (
+        state_of_variable("URL", f"http://{at}/v1") for at in ("localhost:1", "localhost:2", "b:1")
+    )
+    assert first == second != other
+
+
+def test_a_large_file_is_sampled_from_end_to_end(monkeypatch):
+    monkeypatch.setattr(read_states, "WHOLE_BYTES", 32)
+    states = set()
+    for text in ("a" * 99, "b" + "a" * 98, "a" * 98 + "b", "a" * 100):
+        write("model", text)
+        states.add(state_of_file("model"))
+    assert len(states) == 4
+
+
+def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
+    reads = [Read(kind, "a", "", origin) for kind in (VARIABLE, FILE) for origin in (USER, PEER, LIBRARY)]
+    result = b"pickle." + trailer_of(reads)
+    assert [has_tag(result, [one.tag]) for one in reads] == [False, True, False, False, True, True]
+    assert trailer_of(reads[:1]) == b""
+    assert not has_tag(reads[1].tag + b"\x01.", [reads[1].tag])
