@@ -245,6 +245,8 @@ class Step:
         empty_names: The job's code has these names for containers that were empty when it was submitted.
         exact_rows: In a dataset it is "in": CSV rows and sentinels arrive as they were. It is "out" if later
             functions get the step's CSV rows too.
+        may_merge: One task reduces all partitions of this join if its tables prove small. `Dataset` sets it.
+        may_shrink: The planner may give this aggregate fewer bytes, and so fewer partitions.
     """
 
     mapper: Mapper | None = None
@@ -290,6 +292,8 @@ class Step:
     is_declared_by_run: bool = field(default=False, compare=False)
     empty_names: tuple[str, ...] = field(default=(), compare=False)
     exact_rows: str = field(default="", compare=False)
+    may_merge: bool = False
+    may_shrink: bool = field(default=False, compare=False)
 
     @property
     def uses_tables(self) -> bool:

@@ -131,6 +131,21 @@ def default_partitions(input_bytes: int, width: int = 0) -> int:
     return min(MAX_DEFAULT_PARTITIONS, partitions)
 
 
+def most_bytes_of_one(width: int) -> int:
+    """Return how many bytes a step with this `Step.width` may read, and have one default partition."""
+    return WIDE_TASK_BYTES if width > 1 else BYTES_PER_PARTITION
+
+
+def weight_counter(step: str) -> str:
+    """Return the counter in which the map tasks of a join with `Step.may_merge` weigh its tables."""
+    return f"ringreduce: weight of {step:.100}"
+
+
+def reduce_tasks(partitions: int, weight_bytes: int, width: int) -> int:
+    """Return how many tasks reduce a join with `Step.may_merge`. A single one reads all partitions."""
+    return 1 if weight_bytes <= most_bytes_of_one(width) else partitions
+
+
 def sampled(splits: Sequence[T]) -> list[T]:
     """Return the evenly spread splits of a sort's consecutive sample."""
     count = min(len(splits), SAMPLE_SPLITS)

@@ -312,7 +312,7 @@ class TopColumns(Reduction):
     """Shuffles the best rows of each key and round."""
 
     def __init__(self, operation: Top) -> None:
-        super().__init__(operation.key)
+        super().__init__(operation.key, tuple(name for name in operation.ties if name not in operation.key))
         self._top = operation
 
     def prepare(self, table: pa.Table, input_name: str) -> pa.Table:

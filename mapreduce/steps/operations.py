@@ -147,11 +147,17 @@ class Rearrange(Operation):
 
 @dataclass(frozen=True, kw_only=True)
 class Top(Operation):
-    """The best rows of each group."""
+    """The best rows of each group.
+
+    Attributes:
+        ties: Each map task reads rows in the order of these columns. Of equal rows, the first in that order
+            wins. Without them, the first of the input does.
+    """
 
     n: int
     column: str
     smallest: bool
+    ties: Names = ()
 
     @property
     def numeric(self) -> Names:

@@ -216,7 +216,7 @@ class PlainForm(ABC, Generic[T]):
         first = next(groups, None)
         if first is not None and type(first[0]) is int:
             self._hear(list(first[1]))
-            first = next(groups, None)
+            first = next((one for one in groups if type(one[0]) is not int), None)  # merged ones are alike
         for names in filter(None, self._seen.values()):
             check_columns(self.operation.needed, names)
         self.names = self._names()

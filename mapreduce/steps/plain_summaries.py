@@ -23,7 +23,7 @@ from mapreduce.errors import BadValue
 from mapreduce.records import compiled
 from mapreduce.records.columns.plain_rows import Names, Row
 from mapreduce.records.values.columns import short_repr
-from mapreduce.records.values.keys import Pair
+from mapreduce.records.values.keys import Pair, order_key
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.steps.operations import Aggregate, Top
 from mapreduce.steps.plain import CHUNK_VALUES, NOTED_KEY_TYPES, Cells, Group, PlainForm, T
@@ -231,6 +231,14 @@ def _best(
 
 class TopForm(SummaryForm[Top]):
     """A value is a row."""
+
+    def _after_announcements(self, groups: Iterator[Group]) -> Iterator[Group]:
+        groups = super()._after_announcements(groups)
+        if not (ties := self.operation.ties):
+            return groups
+        return (
+            (key, sorted(rows, key=lambda row: order_key(tuple(map(row.get, ties))))) for key, rows in groups
+        )
 
     def _row_shortcut(self, core: Core, pure: Pure) -> Pure:
         field = self._field(self.operation.column, _COMPARED_TYPES)

@@ -22,7 +22,7 @@ Pure: no clock, socket, file or process.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from itertools import islice
 
@@ -119,7 +119,7 @@ class SegmentIndex:
         return []
 
     def partition_runs(
-        self, job: str, stage: int, attempts: Iterable[int], partition: int
+        self, job: str, stage: int, attempts: Iterable[int], partitions: Collection[int]
     ) -> tuple[PartitionRuns, list[int]]:
         """Return what `find_all` finds of each task's attempt, and the tasks that this store does not hold.
 
@@ -129,18 +129,8 @@ class SegmentIndex:
         runs = PartitionRuns()
         missing = []
         for task, attempt in enumerate(attempts):
-            if not attempt:
-                continue
-            is_held = False
-            for segment in by_attempt.get(attempt, ()):
-                if not segment.speaks_of(partition):
-                    continue
-                is_held = True
-                header = segment.header
-                if numbers := header.entries.run_numbers(attempt, partition, header.bytes_before):
-                    runs.add(segment.path, header.checksum, numbers)
-                    break
-            if not is_held:
+            segments = by_attempt.get(attempt, ())
+            if attempt and not all(_add_runs(runs, segments, attempt, one) for one in partitions):
                 missing.append(task)
         return runs, missing
 
@@ -360,3 +350,17 @@ class SegmentIndex:
 
 def _partitions_of(segments: Iterable[_Segment], attempt: int) -> set[int]:
     return {entry.partition for segment in segments for entry in segment.header.entries.of(attempt)}
+
+
+def _add_runs(runs: PartitionRuns, segments: Iterable[_Segment], attempt: int, partition: int) -> bool:
+    """Add an attempt's runs of one partition. Return whether they are held, even if there are none."""
+    is_held = False
+    for segment in segments:
+        if not segment.speaks_of(partition):
+            continue
+        is_held = True
+        header = segment.header
+        if numbers := header.entries.run_numbers(attempt, partition, header.bytes_before):
+            runs.add(segment.path, header.checksum, numbers)
+            break
+    return is_held

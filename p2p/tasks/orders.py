@@ -260,12 +260,11 @@ class TaskOrders:
 
     def _runs(self, effect: RunTask) -> PartitionRuns:
         """The runs of a partition, in map task order. The child checks their thousands of files."""
-        partition = effect.task
         runs, missing = self._store.partition_runs(
-            effect.setup.job, effect.read_stage, effect.reads, partition
+            effect.setup.job, effect.read_stage, effect.reads, effect.partitions
         )
         if missing:
-            text = f"{len(missing)} map outputs of partition {partition} are not here"
+            text = f"{len(missing)} map outputs of partition {effect.task} are not here"
             raise CannotBegin(INPUT_GONE, text, tuple(missing))
         return runs
 

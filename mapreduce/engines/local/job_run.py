@@ -41,7 +41,9 @@ from mapreduce.plan import (
     Split,
     default_partitions,
     execution_order,
+    reduce_tasks,
     small_pieces_joined,
+    weight_counter,
 )
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url
@@ -259,7 +261,10 @@ class JobRun:
         self._drop_splits_read_by(name)
         if step.map_only:
             return self.finish_step(setup, mapped)
-        if step.needs:
+        if step.may_merge:
+            weight_bytes = self._totals.counters[weight_counter(name)]
+            setup = replace(setup, partitions=reduce_tasks(setup.partitions, weight_bytes, step.width))
+        if step.needs or step.may_merge:
             self._executor.begin_step(setup)
         reduces = self._reduce_orders(setup, mapped)
         self._totals.shuffle_bytes += sum(order.size_bytes for order in reduces)
@@ -276,7 +281,7 @@ class JobRun:
         runs: list[list[RunRange]] = [[] for _ in range(setup.partitions)]
         for done in mapped:
             for partition, run in done.ranges:
-                runs[partition].append(run)
+                runs[partition if setup.partitions > 1 else 0].append(run)  # one task may merge several
         indexed = self._remote.indexed_bytes() if self._remote is not None else [0] * setup.partitions
         is_empty = not (any(runs) or any(indexed))
         return [

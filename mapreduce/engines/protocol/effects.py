@@ -154,6 +154,7 @@ class RunTask(Struct, frozen=True, kw_only=True):
         read_stage: A reduce task reads the outputs of this stage.
         reads: A reduce task reads these attempts: the winner of each map task, in task order. A 0 means that
             there is nothing to read.
+        merged: The only task of a merged stage reads so many partitions. It is 0 for any other.
         most_spills: A map task may write this many runs of a partition before its last one.
         is_extra: The attempt runs in addition to those that hold the slots; see
             `mapreduce.engines.ring.worker.slots`.
@@ -173,6 +174,7 @@ class RunTask(Struct, frozen=True, kw_only=True):
     sample_keys: int = 0
     read_stage: int = -1
     reads: tuple[int, ...] = ()
+    merged: int = 0
     is_extra: bool = False
     most_spills: int = 0
     batch: DirectCalls | None = None
@@ -180,6 +182,11 @@ class RunTask(Struct, frozen=True, kw_only=True):
     fragment: Fragment | None = None
     failed_calls: tuple[FailedCall, ...] = ()
     is_last_try: bool = False
+
+    @property
+    def partitions(self) -> range:
+        """The partitions that a reduce task reads."""
+        return range(self.task, self.task + max(1, self.merged))
 
 
 class TaskOutput(Struct, frozen=True, kw_only=True):

@@ -33,8 +33,10 @@ from mapreduce.plan import (
     MAX_TASKS,
     default_partitions,
     joined_pieces,
+    reduce_tasks,
     sampled,
     small_pieces_joined,
+    weight_counter,
 )
 from mapreduce.records.inputs.sample_plan import quotas_of_pieces
 from membership.features import FORESEEING_LEVEL, JOINING_LEVEL
@@ -156,9 +158,14 @@ class StageGraph:
 
     def task_count(self, record: JobRecord, stage: Stage) -> int:
         """Return how many tasks a stage has whose predecessors are complete."""
-        if stage.kind is StageKind.REDUCE:
-            return self.partitions_of(record, stage.step)
-        return len(self.inputs_of(record, stage))
+        if stage.kind is not StageKind.REDUCE:
+            return len(self.inputs_of(record, stage))
+        step, partitions = self.plan.steps[stage.step], self.partitions_of(record, stage.step)
+        if not step.may_merge:
+            return partitions
+        if stage.index < len(record.stages):
+            return record.stages[stage.index].tasks
+        return reduce_tasks(partitions, record.counters.get(weight_counter(step.name), 0), step.width)
 
     def sample_keys(self, stage: Stage, tasks: int) -> int:
         """Return how many keys each of so many tasks of a sampling stage reports."""

@@ -55,6 +55,7 @@ class NodeRule(NamedTuple):
 
 RULES: tuple[NodeRule | Rule, ...] = (
     NodeRule("narrow-shuffles", "narrow_shuffles.apply"),
+    Rule("free-aggregates", "free_aggregates.apply", optimizes=True, is_listed=False),
     Rule("small-sides", "small_sides.apply", optimizes=True),
     Rule("wide-stages", "widths.apply", optimizes=True, is_listed=False),
     Rule("join-partitions", "join_partitions.apply", optimizes=True),

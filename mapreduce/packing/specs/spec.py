@@ -247,7 +247,7 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
         pieces_per_task: See `mapreduce.plan.small_pieces_joined`.
         map_concurrency, reduce_concurrency: See `mapreduce.concurrency`; 0 means no limit.
         width: See `mapreduce.plan.default_partitions`. It is 0 in all jobs of 0.12.0 or earlier.
-        has_fallback: See `Step`.
+        has_fallback, may_merge: See `Step`.
     """
 
     name: Text
@@ -277,6 +277,7 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
     reduce_concurrency: UInt = 0
     width: UInt = 0
     has_fallback: bool = False
+    may_merge: bool = False
 
     def __post_init__(self) -> None:
         _check(0 <= self.max_attempts <= MAX_ATTEMPTS, f"{self.max_attempts} attempts a task")

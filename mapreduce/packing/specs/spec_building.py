@@ -221,6 +221,7 @@ def _step(
         reduce_concurrency=limit_of_reduces(step),
         width=step.width,
         has_fallback=step.has_fallback,
+        may_merge=step.may_merge,
     )
 
 

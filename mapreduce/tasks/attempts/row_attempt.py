@@ -12,10 +12,11 @@ from itertools import chain, groupby, repeat
 from operator import itemgetter
 from typing import Any, BinaryIO
 
+from mapreduce.context import task as context
 from mapreduce.errors import BadValue, InputError, JobDefinitionError
 from mapreduce.job import Job, Mapper, Step, batch, batch_kind, identity
 from mapreduce.packing.specs.step_inputs import is_among
-from mapreduce.plan import Split
+from mapreduce.plan import Split, weight_counter
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.checks import has_typed_rows, is_arrow, runs_on_arrow
 from mapreduce.records.columns.plain_rows import (
@@ -55,6 +56,7 @@ from mapreduce.tasks.attempts.attempt_output import CHUNK_PAIRS
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import in_pieces
 from mapreduce.tasks.attempts.skipped_records import lenient_results
+from mapreduce.tasks.attempts.table_weights import Scale
 from mapreduce.tasks.orders import MapOrder
 from mapreduce.tasks.ranges.reducing import SLICE_VALUES
 
@@ -88,6 +90,7 @@ class RowAttempt(Attempt):
 
     def __init__(self, job: Job, *arguments: Any) -> None:
         super().__init__(job, *arguments)
+        self._scale = Scale(self._step.width) if self._step.may_merge else None
         if self._step.sides and isinstance(self._order, MapOrder):
             self._enter_side(self._order.split)
         step = self._step
@@ -133,6 +136,11 @@ class RowAttempt(Attempt):
             self._read_part = getattr(type(side.mapper), "part_batches", self._read_part)
             self._spans_files = getattr(side.mapper, "spans_files", False)
 
+    def _write_runs(self, *arguments: Any, **named: Any) -> None:
+        if self._scale is not None:
+            context.counters[weight_counter(self._setup.step)] += self._scale.weight_bytes
+        super()._write_runs(*arguments, **named)
+
     def _batches(self, files: Sequence[Split]) -> Iterator[Batch]:
         try:
             yield from super()._batches(files)
@@ -174,10 +182,18 @@ class RowAttempt(Attempt):
 
     def _mapped_items(self, file: Split) -> Iterator[Any]:
         """Yield the tables, dicts or pairs that a Python mapper makes of one file."""
-        return map(itemgetter(1), chain.from_iterable(Attempt._streams(self, file)))
+        return map(itemgetter(1), self._mapped_pairs(file))
+
+    def _mapped_pairs(self, file: Split) -> Iterator[Pair]:
+        pairs = chain.from_iterable(Attempt._streams(self, file))
+        return pairs if self._scale is None else self._scale.of_pairs(pairs)
 
     def _mapped_tables(self, file: Split, key: Names = ()) -> Iterator[Any]:
         """Yield the tables that the mapper, if any, makes of one file."""
+        tables = self._unweighed_tables(file, key)
+        return tables if self._scale is None or self._has_python_mapper else self._scale.of_tables(tables)
+
+    def _unweighed_tables(self, file: Split, key: Names) -> Iterator[Any]:
         from mapreduce.records.columns.conversion import tables_among, with_constants
         from mapreduce.records.columns.reduction import called
 
@@ -302,8 +318,9 @@ class PlainAttempt(RowAttempt):
         if self._reads_tables:
             yield from chain.from_iterable(map(_rows_of_table, self._mapped_tables(file)))
         elif self._join and self._runs_side:
-            pairs = chain.from_iterable(Attempt._streams(self, file))
-            yield from zip(repeat(None), rows_of_side(pairs, self._join.is_wrapped(file.name)))
+            yield from zip(
+                repeat(None), rows_of_side(self._mapped_pairs(file), self._join.is_wrapped(file.name))
+            )
         elif self._has_python_mapper:
             yield from rows_among(self._mapped_items(file))
         else:

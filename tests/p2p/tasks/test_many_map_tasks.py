@@ -31,19 +31,22 @@ def test_a_partition_lists_spills_in_order_and_tells_empty_outputs_from_missing_
     header = parse_header(pack_header(JOB, 0, 30, b"", rows, covers))
     for path in ("first", "its copy"):
         store.admit(header, path)
-    runs, missing = store.partition_runs(JOB, 0, (1, 2, 0, 5), 3)
+    runs, missing = store.partition_runs(JOB, 0, (1, 2, 0, 5), [3])
     at = header.bytes_before
     expected = RunRange("first", at + 20, 5, 1, 2, True, 7), RunRange("first", at, 6, 3, 4, False)
     assert pickle.loads(pickle.dumps(runs)) == tuple(runs) == expected
     assert missing == [3]
-    assert store.partition_runs(JOB, 0, (1, 2), 5)[1] == [0, 1]
+    assert store.partition_runs(JOB, 0, (1, 2), [5])[1] == [0, 1]
+    merged, missing = store.partition_runs(JOB, 0, (1, 2), [3, 4])
+    assert ([run.length for run in merged], missing) == ([5, 6, 5], [])
+    assert store.partition_runs(JOB, 0, (1,), [3, 5])[1] == [0]
 
 
 @pytest.mark.parametrize("mix_up", [swap, os.replace])
 def test_the_task_refuses_a_replaced_or_missing_segment_and_the_peer_names_it(tmp_path: Path, mix_up) -> None:
     store = Store(str(tmp_path))
     paths = [keep(store, task, a_run()) for task in (0, 1)]
-    runs, _ = store.partition_runs(JOB, 0, REDUCE.reads, 0)
+    runs, _ = store.partition_runs(JOB, 0, REDUCE.reads, [0])
     files = TaskFiles(str(tmp_path), "reduce", HEAD_BYTES, runs.checksums)
     with closing(files):
         assert all(map(files.open, paths))

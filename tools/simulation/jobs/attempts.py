@@ -122,8 +122,8 @@ class Attempts:
         if order.setup.kind is StageKind.REDUCE:
             runs = []
             for task, attempt in enumerate(order.reads):
-                if attempt:
-                    run = self._store.read(job, order.read_stage, task, attempt, order.task)
+                for partition in order.partitions if attempt else ():
+                    run = self._store.read(job, order.read_stage, task, attempt, partition)
                     if run is not None:
                         runs.append(run)
             return runs

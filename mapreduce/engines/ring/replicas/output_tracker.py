@@ -21,8 +21,8 @@ acknowledged. So no report of a version from before the restart counts for that 
 arrives.
 
 Map outputs are held by partition: a peer must hold *all* winners of a partition, or it cannot reduce it
-(`mapreduce.engines.ring.replicas.run_targets`). Parts are held whole, by any R peers
-(`mapreduce.engines.ring.replicas.placement.output_targets`).
+(`mapreduce.engines.ring.replicas.run_targets`). A merged stage's only task needs all partitions. Parts are
+held whole, by any R peers (`mapreduce.engines.ring.replicas.placement.output_targets`).
 
 The tapes of a stage count as the parts of a further stage (`tape_stage`), with their numbers as tasks.
 """
@@ -38,7 +38,7 @@ from mapreduce.engines.protocol.change_kinds import Change, LoseTapes, Lost, Los
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import CopyOrder, HeldGroup
-from mapreduce.engines.protocol.record import JobRecord, Tape, changed_tapes
+from mapreduce.engines.protocol.record import JobRecord, Tape, Winner, changed_tapes
 from mapreduce.engines.protocol.stages import Stage, StageGraph, tape_stage
 from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings
 from mapreduce.engines.ring.replicas.placement import (
@@ -118,8 +118,7 @@ class OutputTracker:
                 kept.take_sizes(opened.winners)
             has_begun_reducing = stage.has_shuffle and stage.index + 1 < len(record.stages)
             if has_begun_reducing:
-                done = enumerate(record.stages[stage.index + 1].winners)
-                self._follow_parts(kept, frozenset(part for part, winner in done if winner is not None))
+                self._follow_parts(kept, record.stages[stage.index + 1].winners)
         self._record = record
         if self._gone_outputs:
             self._gone_generation = -1  # what is reduced meanwhile is not needed any more
@@ -150,8 +149,13 @@ class OutputTracker:
             kept.holdings.forget_tasks(changed)
             self._changed()
 
-    def _follow_parts(self, runs: StageOutputs, reduced: frozenset[int]) -> None:
+    def _follow_parts(self, runs: StageOutputs, parts: Sequence[Winner | None]) -> None:
         """Note which partitions have their parts. The runs of one that has lost its part may be freed."""
+        if len(parts) < runs.items and not runs.is_merged:
+            runs.is_merged = True
+            self._changed()
+        done = (task for task, winner in enumerate(parts) if winner is not None)
+        reduced = frozenset(partition for task in done for partition in runs.partitions_of(task))
         if runs.may_be_freed and (taken_back := runs.reduced - reduced):
             runs.holdings.forget_partitions(taken_back)
             self._changed()
@@ -160,7 +164,7 @@ class OutputTracker:
         is_large = (
             runs.expected_bytes >= config.freed_shuffle_bytes and runs.run_bytes >= config.freed_run_bytes
         )
-        runs.may_be_freed = is_large and self._graph.plan.level >= FREEING_LEVEL
+        runs.may_be_freed = is_large and not runs.is_merged and self._graph.plan.level >= FREEING_LEVEL
 
     def _track(self, record: JobRecord, stage: Stage) -> StageOutputs:
         """Begin to track the copies of a stage's outputs."""
@@ -317,10 +321,12 @@ class OutputTracker:
         partitions = range(kept.items) if kept.stage.has_shuffle else (0,)
         return all(is_set(kept.holdings.somewhere(partition), task) for partition in partitions)
 
-    def can_reduce(self, stage: int, partition: int, node: NodeId) -> bool:
-        """Whether a node holds all winners of a map stage for a partition."""
+    def can_reduce(self, stage: int, task: int, node: NodeId) -> bool:
+        """Whether a node holds all winners of a map stage for the partitions of a reduce task."""
         kept = self._kept.get(stage)
-        return kept is not None and not kept.need & ~kept.holdings.held(node, partition)
+        if kept is None:
+            return False
+        return not any(kept.need & ~kept.holdings.held(node, one) for one in kept.partitions_of(task))
 
     def reducers(self, stage: int, partition: int) -> tuple[NodeId, ...]:
         """Return the nodes that can reduce a partition: those of its row in order, then the others."""
@@ -345,9 +351,9 @@ class OutputTracker:
         return spent_bitmap(runs, parts, copies, self.copies.partitions_in_transit(runs.stage.index))
 
     def partition_bytes(self, stage: int) -> float:
-        """Return the mean size of a map stage's partitions."""
+        """Return how much a reduce task reads of a map stage, on average."""
         kept = self._kept.get(stage)
-        return 0.0 if kept is None else kept.run_bytes * kept.need.bit_count()
+        return 0.0 if kept is None else kept.run_bytes * kept.need.bit_count() * len(kept.partitions_of(0))
 
     def takes_runs(self, stage: int, node: NodeId) -> bool:
         """Whether a copy of a stage's runs to a node is likely to succeed."""
@@ -355,9 +361,12 @@ class OutputTracker:
         return kept is not None and node in self._with_room and node not in kept.failed_targets
 
     def set_guests(self, stage: int, guests: Mapping[int, NodeId]) -> None:
-        """Have exactly these partitions copied to a further peer."""
+        """Have the partitions of exactly these reduce tasks copied to a further peer."""
         kept = self._kept.get(stage)
-        if kept is not None and kept.guests != guests:
+        if kept is None:
+            return
+        guests = {one: guest for task, guest in guests.items() for one in kept.partitions_of(task)}
+        if kept.guests != guests:
             kept.guests = guests
             self.copies.has_guest_news = True
 

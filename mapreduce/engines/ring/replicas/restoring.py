@@ -56,6 +56,7 @@ class StageOutputs:
         need: It has a bit for each task whose winner has an output.
         attempts: It holds each task's winning attempt, or 0 if the task has none.
         reduced: The parts of these partitions are committed, so their runs are no longer needed.
+        is_merged: One task reduces all partitions, so the first one's targets are to hold them all.
         may_be_freed: Peers delete such runs before the step ends; see
             `mapreduce.engines.ring.replicas.spent_runs`.
         lasting: It holds the rows without stand-ins, or None before the first repair.
@@ -75,6 +76,7 @@ class StageOutputs:
     need: int
     attempts: list[int]
     reduced: frozenset[int] = frozenset()
+    is_merged: bool = False
     may_be_freed: bool = False
     lasting: Rows | None = None
     keeping: tuple[Row, ...] = ()
@@ -109,7 +111,11 @@ class StageOutputs:
     def lacking_runs(self, partition: int) -> dict[NodeId, int]:
         """Return the tasks whose run of a partition each target has yet to get."""
         held = {node: self.holdings.held(node, partition) for node in self.holdings.nodes}
-        return lacking_runs(self.rows.of(partition), self.need, held, self.keeping)
+        return lacking_runs(self.rows.of(0 if self.is_merged else partition), self.need, held, self.keeping)
+
+    def partitions_of(self, task: int) -> Sequence[int]:
+        """Return the partitions that a reduce task reads."""
+        return range(self.items) if self.is_merged else (task,)
 
 
 @dataclass(slots=True)

@@ -34,6 +34,7 @@ class Facts(NamedTuple):
     """The circumstances of one job.
 
     Attributes:
+        keeps_order: It names what depends on the order of a join or an aggregate; see `order_users`.
         feeds_job: Its rows go to a later job of the same action.
         may_slice: No earlier run has failed for its slices.
         may_broadcast: No earlier run has failed with a `small_table`.
@@ -44,6 +45,7 @@ class Facts(NamedTuple):
     session: Session
     measure: Measure
     small_table: Weigh
+    keeps_order: Callable[[], str] = str
     feeds_job: bool = False
     may_slice: bool = True
     may_broadcast: bool = True
@@ -61,6 +63,8 @@ class Facts(NamedTuple):
 
     def partitions_of(self, step: Step) -> int | None:
         """Return the number of a step's reduce tasks, unless it will follow from the bytes that it reads."""
+        if step.may_merge:
+            return None
         partitions: int | None = step.partitions or self.option("partitions") or None
         return partitions
 

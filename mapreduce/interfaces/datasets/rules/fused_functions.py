@@ -10,6 +10,7 @@ the functions' rows go to  the reduce tasks store
 =========================  ==================================================================================
 the client, or to lines    those rows; the functions' step goes away
 an aggregate               its combined states, which its map tasks only pass on (`attempts.combined_rows`)
+`reduce_by_key`            those pairs, if the join is of large files and each row gives at most one
 =========================  ==================================================================================
 
 Why it cannot show
@@ -18,8 +19,8 @@ The functions take single rows, have no state, and cannot ask for their task (`p
 each row once, in the same order, and as a copy. A slow one still spreads: the reducer is ours, so the reduce
 task can be divided.
 
-An output gets a part for each default partition. An aggregate is exact wherever it combines. Its default
-partitions now follow from the bytes of its shuffle, so a small one has one.
+An output gets a part for each default partition. An aggregate is exact wherever it combines. The next
+shuffle's default partitions now follow from about its own bytes, so a small one has one.
 
 Shell: looks at the user's functions.
 """
@@ -30,8 +31,8 @@ from dataclasses import replace
 
 from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.rules.facts import Facts
-from mapreduce.interfaces.datasets.rules.plain_functions import divides_behind, small_work
-from mapreduce.interfaces.datasets.rules.row_order import with_free_order
+from mapreduce.interfaces.datasets.rules.plain_functions import Work, divides_behind, small_work
+from mapreduce.interfaces.datasets.rules.row_order import is_reduce_by_key, with_free_order
 from mapreduce.interfaces.datasets.rules.step_graph import is_aggregate, joins_of, readers_of, with_steps
 from mapreduce.interfaces.datasets.slicing.borders import files_can_be_appended
 from mapreduce.interfaces.datasets.verb_functions import each_value, first_pair
@@ -58,7 +59,7 @@ def apply(job: Job, facts: Facts) -> Job:
         assert isinstance(step.mapper, Chain)
         then = Step(mapper=replace(step.mapper, follows_reducer=True), operation=step.operation)
         changed[name] = replace(job.steps[name], then=then, pieces=0)
-        passing = Chain(gives="as is", reads_states=True)
+        passing = Chain(gives="as is", reads_states=is_aggregate(step))
         changed[later] = None if step.map_only else replace(step, mapper=passing)
     return with_steps(job, changed)
 
@@ -71,7 +72,8 @@ def _can_follow(job: Job, name: str, later: str, facts: Facts, *, is_join: bool)
     ends_job = (
         later == job.last_step and step.map_only and not step.keep and _keeps_parts(shuffle, step, facts)
     )
-    if not (ends_job or is_aggregate(step)):
+    only_narrows = shuffle.may_merge and is_reduce_by_key(step) and verdict_of(step).work is Work.SHORT
+    if not (ends_job or is_aggregate(step) or only_narrows):
         return False
     return divides_behind(shuffle, facts) and has_plain_functions(step, is_join=is_join)
 

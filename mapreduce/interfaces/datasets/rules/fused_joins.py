@@ -44,7 +44,7 @@ from mapreduce.packing.specs.step_inputs import OwnInputs, is_among
 from mapreduce.plan import default_partitions
 from mapreduce.records.inputs.names import is_url
 
-__all__ = ["apply", "can_be_side", "with_later_sides"]
+__all__ = ["apply", "can_be_side", "with_later_sides", "with_sides_of_files"]
 
 Sides = Mapping[str, Step]
 # Storing smaller files costs less than another job.
@@ -56,7 +56,7 @@ _OF_ROWS_OR_TABLES = ("map", "flat_map", "filter", "map_batches", "map_tables", 
 
 def apply(job: Job, facts: Facts) -> Job:
     """Return a job with the same result, whose joins run the steps before them where they can."""
-    joins = joins_of(job)
+    joins = [name for name in joins_of(job) if not job.steps[name].sides]
     if not joins or facts.has_fixed_steps(job):
         return job
     readers = readers_of(job)
@@ -73,7 +73,7 @@ def apply(job: Job, facts: Facts) -> Job:
 def _fused(facts: Facts, join: Step, sides: Sides) -> Step:
     """Return a join that runs these steps itself, or else the join as it is."""
     if len(sides) == len(join.after) and not any(side.after for side in sides.values()):
-        return _of_files(facts, join, sides)
+        return with_sides_of_files(facts, join, sides)
     return with_later_sides(join, sides) if facts.partitions_of(join) else join
 
 
@@ -102,10 +102,10 @@ def with_later_sides(join: Step, candidates: Sides) -> Step:
     return replace(join, after=tuple(after), sides=sides)
 
 
-def _of_files(facts: Facts, join: Step, sides: Sides) -> Step:
+def with_sides_of_files(facts: Facts, join: Step, sides: Sides) -> Step:
     """Return a join that reads both tables' files itself, if it can."""
     session = facts.session
-    measure = None if facts.partitions_of(join) else facts.measure
+    measure = None if join.partitions or facts.partitions_of(join) else facts.measure
     inputs = [side.inputs for side in sides.values() if isinstance(side.inputs, OwnInputs)]
     left, right = inputs
     paths = (*left.paths, *right.paths)

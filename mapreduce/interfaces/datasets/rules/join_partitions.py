@@ -1,15 +1,39 @@
-"""Gives a join of large files its partitions by their size, so that `fused_joins` need not store its tables.
+"""Gives a join of large files its partitions by their size, so that it need not store its tables.
 
-For `left.join(right, "id").count()` over 64 MiB::
+For `left.map(f).join(right, "id")` over 64 MiB::
 
-    before  [read left], [read right] -> [| join, with partitions by the stored bytes]
-    after   [read left], [read right] -> [| join, with 4 partitions]
+    before  [read left, f], [read right] -> [| join, with partitions by the stored bytes]
+    after   [read left, f; read right | join, with 8 partitions, or one if the tables turn out small]
+
+Theory
+------
+A join of a few MiB must stay one part in key order, and a function or a reader may leave that little of large
+files. No function may run twice to find that out.
+
+==========================================  ===============================================================
+the join                                    gets
+==========================================  ===============================================================
+hides its order: it is only summed up       its partitions; `fused_joins` does the rest
+has all of a large text file as a table     likewise, since it cannot be small
+any other                                   its partitions, its `sides` and `may_merge`
+==========================================  ===============================================================
+
+With `may_merge`, each map task *weighs* the rows of its table (`attempts.table_weights`). If all together
+would have had one partition, the reduce stage has one task, which reads every partition
+(`mapreduce.plan.reduce_tasks`).
 
 Why it cannot show
 ------------------
-Partitions decide only the order of a join's rows, and nothing behind this join picks rows by it. But a join
-of a few MiB must stay one part in key order, and a function or a reader may leave that little of large
-files. So either the order is hidden, or a table is all of a large text file.
+1. *A join that had one part keeps it.* A row weighs no more than it takes in a stored table.
+2. *That part has the same order.* The task sorts by key. All rows of a key are in one partition, where they
+   come in the order of the map tasks.
+3. *The slots decide nothing.* A row's weight depends on that row alone, and only the sum counts. A task stops
+   weighing only once its own rows are too heavy for one partition.
+4. *Faults decide nothing.* The weights are a counter, so only winners count. The number of tasks is in the
+   job's record from the stage's opening on, and a repeated stage keeps it.
+5. *No run is missed.* Only a peer that holds all partitions gets the task, and none is freed before its part
+   is committed (`mapreduce.engines.ring.replicas.output_tracker`).
+6. *A larger join's order may change*, unless something depends on it (`order_users`).
 
 Small files are stored as before. That costs little, and they may be lists of far larger downloads.
 
@@ -18,10 +42,11 @@ Shell: lists inputs.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from mapreduce.interfaces.datasets.rules.facts import Facts
-from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side
+from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side, with_sides_of_files
 from mapreduce.interfaces.datasets.rules.row_order import with_free_order, with_hidden_order
 from mapreduce.interfaces.datasets.rules.step_graph import joins_of, readers_of, stages_of, with_steps
 from mapreduce.job import Job, Step
@@ -29,30 +54,58 @@ from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.plan import default_partitions
 from mapreduce.records import readers
 
-__all__ = ["apply"]
+__all__ = ["ROW_GROWTH", "apply", "file_bytes"]
 
 # The rows of a compressed file are taken to be this many times its size.
 GROWTH = 4
+# Stored rows have the names of their columns too. With fewer partitions, a slow function would lose tasks.
+ROW_GROWTH = 2
 
 
 def apply(job: Job, facts: Facts) -> Job:
     """Return a job whose joins of large files have their partitions."""
+    later = readers_of(job)
     joins = [name for name in joins_of(job) if not facts.partitions_of(job.steps[name])]
+    joins = [name for name in joins if all(later[one] == [name] for one in job.steps[name].after)]
     joins = [name for name in joins if all(_reads_files(job.steps[one]) for one in job.steps[name].after)]
-    if not joins:
+    if not joins or facts.has_fixed_steps(job):
         return job
     free = with_free_order(job, facts)
     hidden = with_hidden_order(job, free)
-    later = readers_of(job)
-    changed = {}
+    changed: dict[str, Step | None] = {}
     for name in joins:
         join = job.steps[name]
-        sides = [job.steps[one] for one in join.after]
-        if name not in free or any(later[one] != [name] for one in join.after):
+        sides = {one: job.steps[one] for one in join.after}
+        size_bytes = file_bytes(sides.values(), facts) or 0
+        if default_partitions(size_bytes) == 1:
             continue
-        if partitions := _partitions(sides, facts, join.width, is_hidden=name in hidden):
-            changed[name] = replace(join, partitions=partitions)
+        if name in hidden or (name in free and any(_is_large_text(one, facts) for one in sides.values())):
+            changed[name] = replace(join, partitions=default_partitions(size_bytes, join.width))
+        elif _can_merge(facts) and not facts.keeps_order():
+            partitions = default_partitions(ROW_GROWTH * size_bytes, join.width)
+            fused = with_sides_of_files(facts, replace(join, partitions=partitions, may_merge=True), sides)
+            if fused.sides:
+                changed |= {**dict.fromkeys(sides), name: fused}
     return with_steps(job, changed)
+
+
+def file_bytes(steps: Iterable[Step], facts: Facts) -> int | None:
+    """Return how many bytes these first steps read, uncompressed; None if that is unknown."""
+    total_bytes = 0
+    for step in steps:
+        own = own_inputs(step)
+        if not own.paths or "-" in own.paths or (files := facts.files(own)) is None:
+            return None
+        is_packed = type(step.reader) is readers.Parquet and not step.reader.columns
+        total_bytes += sum(
+            file.size_bytes * (GROWTH if is_packed or not file.splittable else 1) for file in files
+        )
+    return total_bytes
+
+
+def _can_merge(facts: Facts) -> bool:
+    """Dask, Ray and Spark have a task for each partition."""
+    return facts.session.engine.is_local or facts.session.engine.outlives_client
 
 
 def _reads_files(step: Step) -> bool:
@@ -60,21 +113,8 @@ def _reads_files(step: Step) -> bool:
     return bool(paths) and "-" not in paths and can_be_side(step)
 
 
-def _partitions(sides: list[Step], facts: Facts, width: int, *, is_hidden: bool) -> int | None:
-    may_change = is_hidden
-    total_bytes = 0
-    for side in sides:
-        if (files := facts.files(own_inputs(side))) is None:
-            return None
-        may_change |= _is_whole_text(side) and default_partitions(sum(file.size_bytes for file in files)) > 1
-        is_packed = type(side.reader) is readers.Parquet and not side.reader.columns
-        total_bytes += sum(
-            file.size_bytes * (GROWTH if is_packed or not file.splittable else 1) for file in files
-        )
-    is_large = default_partitions(total_bytes) > 1
-    return default_partitions(total_bytes, width) if may_change and is_large else None
-
-
-def _is_whole_text(side: Step) -> bool:
+def _is_large_text(side: Step, facts: Facts) -> bool:
     is_text = type(side.reader) in (readers.Csv, readers.JsonLines)
-    return is_text and not (stages_of(side) or getattr(side.reader, "columns", None))
+    if not is_text or stages_of(side) or getattr(side.reader, "columns", None):
+        return False
+    return default_partitions(sum(file.size_bytes for file in facts.files(own_inputs(side)) or ())) > 1

@@ -19,7 +19,14 @@ from mapreduce.interfaces.datasets.verb_functions import (
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.job import Job, Step, batch_kind
 
-__all__ = ["is_count", "with_free_order", "with_hidden_order", "with_inner_order"]
+__all__ = [
+    "is_count",
+    "is_reduce_by_key",
+    "is_top",
+    "with_free_order",
+    "with_hidden_order",
+    "with_inner_order",
+]
 
 
 def with_free_order(job: Job, facts: Facts) -> set[str]:
@@ -37,7 +44,7 @@ def with_free_order(job: Job, facts: Facts) -> set[str]:
         is_free = not is_read_later and accepting.issuperset(readers[name])
         if is_free and (step.then is None or _maps_any_order(step.then)):
             free.add(name)
-        has_own_order = is_aggregate(step) and facts.partitions_of(step)
+        has_own_order = is_aggregate(step) and (facts.partitions_of(step) or step.may_shrink)
         may_accept = step.after and (name in free or has_own_order)
         if may_accept and _maps_any_order(step) and _reduces_any_order(step) and not _picks_among_ties(step):
             accepting.add(name)
@@ -79,7 +86,12 @@ def with_inner_order(job: Job, among: set[str]) -> set[str]:
 
 
 def _combines_values(step: Step) -> bool:
-    return is_aggregate(step) or isinstance(getattr(step.reducer, "__self__", None), Reducing)
+    return is_aggregate(step) or is_top(step) or is_reduce_by_key(step)
+
+
+def is_reduce_by_key(step: Step) -> bool:
+    """Whether a step is that of `Dataset.reduce_by_key`."""
+    return isinstance(getattr(step.reducer, "__self__", None), Reducing)
 
 
 def is_count(step: Step) -> bool:
@@ -119,10 +131,15 @@ def _sees_partitions(step: Step) -> bool:
     return bool(step.other_rows) and verdict_of(step).reducer_has_state
 
 
-def _picks_among_ties(step: Step) -> bool:
-    """Whether a step is a `top`, which keeps the first of equal rows."""
+def is_top(step: Step) -> bool:
+    """Whether a step is that of `Dataset.top`."""
     if step.operation is None:
         return False
     from mapreduce.steps.operations import Top
 
     return isinstance(step.operation, Top)
+
+
+def _picks_among_ties(step: Step) -> bool:
+    """Whether a step is a `top` that keeps the first of equal rows."""
+    return is_top(step) and not getattr(step.operation, "ties", ())

@@ -64,7 +64,8 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
     joins = needing_jobs(session, [node])
     joins = [one for one in joins if isinstance(one, Deferred) or not reads_right_itself(one)]
     work = Groundwork(session, [node], feeds_job=feeds_job)
-    lines = _earlier_jobs(session, joins, work, disk=disk)
+    with work.planning_earlier_jobs():
+        lines = _earlier_jobs(session, joins, work, disk=disk)
 
     def measure(sides: Mapping[str, Step]) -> int:
         lines.append(f"job for the number of a join's partitions: {_counted(len(sides), 'step')}")

@@ -16,8 +16,9 @@ import weakref
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from contextvars import ContextVar
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from typing import Any, Self, TypeVar
 
 from mapreduce.engines.kept.one_action import one_action
@@ -51,6 +52,7 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 from mapreduce.interfaces.datasets.planning import Action, Plan, plan
 from mapreduce.interfaces.datasets.rules import small_sides
 from mapreduce.interfaces.datasets.rules.facts import Facts, Measure, Weigh
+from mapreduce.interfaces.datasets.rules.order_users import first_order_user
 from mapreduce.interfaces.datasets.running import table_readings
 from mapreduce.interfaces.datasets.running.plan_runs import measured_bytes, run_plan, weighed_table
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
@@ -82,6 +84,7 @@ FETCHED: Action[Flow] = Action(lambda compiler, flows: compiler.fetched(flows[0]
 """The client reads the rows as Python values."""
 STORED: Action[Flow] = Action(lambda compiler, flows: compiler.closed(flows[0]))
 """The rows stay as their last step gives them."""
+_keeps_order: ContextVar[Callable[[], str]] = ContextVar("keeps_order", default=str)
 
 
 def needing_jobs(session: Session, ends: Sequence[Node]) -> list[Joined | Deferred]:
@@ -153,32 +156,51 @@ class Groundwork:
         self._readings: dict[Node, list[table_readings.Reading]] = {}
         self._stops_behind = stops_behind
         self._whole_nodes: list[Node] = []
+        own = cache(partial(first_order_user, ends, self._is_stored))
+        of_later_jobs = _keeps_order.get()
+        self._keeps_order = lambda: of_later_jobs() or own()
+
+    def _is_stored(self, node: Node) -> bool:
+        return isinstance(node, Kept) and is_kept(self._session.kept, node)
+
+    @contextmanager
+    def planning_earlier_jobs(self) -> Iterator[None]:
+        """Let the jobs that this one needs know which orders it depends on."""
+        token = _keeps_order.set(self._keeps_order)
+        try:
+            yield
+        finally:
+            _keeps_order.reset(token)
 
     def __enter__(self) -> Self:
         check_caches(self._ends)  # before an earlier job stores results
         self.begin()
-        computed: dict[Node, RightTable] = {}
         self._readings = table_readings.readings_for(self._session, _nodes_of_job(self._session, self._ends))
         find_layouts(self._session, self._ends)
         try:
-            for node in needing_jobs(self._session, self._ends):
-                if isinstance(node, Deferred):
-                    self.resolved[node] = node.resolve(self._session, self._lease, self._pickled)
-                    continue
-                if reads_right_itself(node) and not self._session.options.get("skip_damaged_files"):
-                    continue
-                if (right := node.parents[1]) not in computed:
-                    computed[right] = self._right_table(right)
-                label = f"{OWN_COUNTERS}join {len(self.rights) + 1}" if may_rename(node) else ""
-                self.rights[node] = replace(computed[right], label=label)
-                if label and (outline := outline_of(node)):
-                    self.rights[outline] = self.rights.pop(node)
-                    self._learn_from(outline, None)
-                    self.rights[node] = replace(self.rights.pop(outline), label="")
+            with self.planning_earlier_jobs():
+                self._run_earlier_jobs()
         except BaseException:
             self._stack.close()
             raise
         return self
+
+    def _run_earlier_jobs(self) -> None:
+        computed: dict[Node, RightTable] = {}
+        for node in needing_jobs(self._session, self._ends):
+            if isinstance(node, Deferred):
+                self.resolved[node] = node.resolve(self._session, self._lease, self._pickled)
+                continue
+            if reads_right_itself(node) and not self._session.options.get("skip_damaged_files"):
+                continue
+            if (right := node.parents[1]) not in computed:
+                computed[right] = self._right_table(right)
+            label = f"{OWN_COUNTERS}join {len(self.rights) + 1}" if may_rename(node) else ""
+            self.rights[node] = replace(computed[right], label=label)
+            if label and (outline := outline_of(node)):
+                self.rights[outline] = self.rights.pop(node)
+                self._learn_from(outline, None)
+                self.rights[node] = replace(self.rights.pop(outline), label="")
 
     def __exit__(self, failure: object, *_: object) -> None:
         self._stack.close()
@@ -246,6 +268,7 @@ class Groundwork:
             self._session,
             measure,
             weigh,
+            self._keeps_order,
             feeds_job=self._feeds_job,
             may_slice=self._may_slice,
             may_broadcast=self._may_broadcast,

@@ -1,0 +1,66 @@
+"""Weighs the rows that a join's map task would have stored as a table; see `rules.join_partitions`.
+
+A row's *weight* is at most its stored bytes, and depends on that row alone. So what is of an unknown type or
+layout weighs nothing.
+
+Shell: encodes the user's values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import msgpack
+
+from mapreduce.plan import most_bytes_of_one
+from mapreduce.records.values.keys import Pair
+
+if TYPE_CHECKING:
+    import pyarrow as pa
+
+__all__ = ["Scale"]
+
+
+class Scale:
+    """Adds up one attempt's rows, until they are too heavy for one partition of a step with this width."""
+
+    def __init__(self, width: int) -> None:
+        self.weight_bytes = 0
+        self._most_bytes = most_bytes_of_one(width)
+        self._pack = msgpack.Packer(default=_nothing, unicode_errors="ignore").pack
+
+    def of_pairs(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        """Yield the same pairs. Each is weighed before its function may change it."""
+        if self.weight_bytes <= self._most_bytes:
+            for pair in pairs:
+                with suppress(ValueError, TypeError, OverflowError):  # the shuffle refuses it, or pickles it
+                    self.weight_bytes += len(self._pack(pair[1]))
+                yield pair
+                if self.weight_bytes > self._most_bytes:
+                    break
+        yield from pairs
+
+    def of_tables(self, tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
+        """Yield the same tables."""
+        for table in tables:
+            if self.weight_bytes <= self._most_bytes:
+                self.weight_bytes += sum(map(_weight_of_column, table.columns))
+            yield table
+
+
+def _nothing(_value: object) -> None:
+    return None
+
+
+def _weight_of_column(column: Any) -> int:
+    """Tasks may infer other types for a column, so nulls weigh nothing."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    values: int = len(column) - column.null_count
+    kind = column.type
+    if pa.types.is_string(kind) or pa.types.is_large_string(kind) or pa.types.is_binary(kind):
+        return int(pc.sum(pc.binary_length(column), min_count=0).as_py()) + 4 * values
+    return int(values * (kind.bit_width // 8)) if pa.types.is_primitive(kind) and values else 0
