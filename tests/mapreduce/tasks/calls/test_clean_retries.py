@@ -39,7 +39,17 @@ def behind_a_stored_cause(held, errors=[]):  # noqa: B006 - as a library's log w
         raise ValueError from error
 
 
-@pytest.mark.parametrize("fails", [in_a_variable, in_a_cycle, in_the_error, behind_a_stored_cause])
+def behind_a_stored_context(held, errors=[]):  # noqa: B006 - likewise
+    try:
+        in_a_variable(held)
+    except ConnectionError as error:
+        errors.append(error)
+        raise ValueError from None
+
+
+@pytest.mark.parametrize(
+    "fails", [in_a_variable, in_a_cycle, in_the_error, behind_a_stored_cause, behind_a_stored_context]
+)
 @pytest.mark.parametrize("is_chain", [False, True])
 def test_what_a_failed_call_holds_is_released_before_the_pause(busy, monkeypatch, fails, is_chain):
     opened = weakref.WeakSet()

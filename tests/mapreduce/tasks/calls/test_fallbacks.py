@@ -1,12 +1,14 @@
 """`fallback=` gives a row its result once nothing else can, and never hides that nothing works."""
 
 import asyncio
+import errno
 from dataclasses import replace
 
 import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
+from mapreduce.records.shuffle.run_format import note_failed_read
 from mapreduce.tasks import function_state
 from mapreduce.tasks.calls import retry_rule
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
@@ -219,6 +221,16 @@ def test_it_may_yield_the_same_object_again(options):
     assert rows.collect() == [{"number": 0}, {"number": 1}]
 
 
+def test_so_may_its_function_whose_results_are_held_until_the_call_ends(options):
+    def reusing(_row):
+        row = {}
+        for row["number"] in range(2):
+            yield row
+
+    rows = rr.items([0]).flat_map(reusing, fallback=nothing, **options)
+    assert rows.collect() == [{"number": 0}, {"number": 1}]
+
+
 def test_a_filter_passes_on_no_row_that_a_failed_call_has_changed(busy):
     call = slow(busy, {50: 1})
 
@@ -269,6 +281,18 @@ def test_if_it_raises_the_job_fails_at_once(busy, options, skips):
         rows.collect()
     assert len(busy.calls) == 1
     assert "{}[row]" in failed.value.details
+
+
+def test_a_call_whose_input_could_not_be_read_ends_its_attempt_at_once(busy):
+    def service(line):
+        busy.call(line, 0.1)
+        if line == "50" and rr.task.attempt == 1:  # as if it had read the values of a large group
+            note_failed_read(error := OSError(errno.EIO, "Input/output error"))
+            raise error
+        return int(line)
+
+    assert rr.read(busy.gzipped()).map(service, fallback=nothing).collect() == without([])
+    assert busy.calls[50:52] == [("50", 1), ("0", 2)]
 
 
 def fatal(scene, rows):

@@ -5,6 +5,7 @@ import gzip
 import json
 import threading
 from collections import Counter
+from itertools import count
 
 import pytest
 import ringreduce as rr
@@ -12,6 +13,7 @@ import ringreduce as rr
 from mapreduce.fragments import RestRequest
 from mapreduce.tasks import function_state
 from mapreduce.tasks.calls.retry_rule import FIRST_PAUSE_S, pause_s
+from mapreduce.tasks.division import row_copies
 from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
 from mapreduce.tasks.division.tape_files import TapeWriter
@@ -83,6 +85,22 @@ def test_a_retry_lacks_the_column_that_the_failed_call_has_added(busy):
     path.write_bytes(gzip.compress("".join(f'{{"line": {number}}}\n' for number in range(ROWS)).encode()))
     with rr.session(inline=True):
         assert rr.read_json(path).map(marking, divisible=True).collect() == [1] * ROWS
+
+
+def test_a_row_whose_snapshot_would_cost_too_much_is_read_again_for_its_retry(busy, monkeypatch):
+    monkeypatch.setattr(row_copies, "thread_time", count(step=1000).__next__)
+    call = failing({50: 1})
+
+    def marking(row):
+        busy.call(row["line"], 0.1)
+        row["marks"].append("seen")
+        call(row["line"])
+        return row["marks"]
+
+    busy.path.write_text("".join(json.dumps({"line": number, "marks": []}) + "\n" for number in range(ROWS)))
+    with rr.session(inline=True):
+        assert rr.read_json(busy.gzipped()).map(marking, divisible=True).collect() == [["seen"]] * ROWS
+    assert len(busy.calls) == ROWS + 1
 
 
 def test_the_first_retry_is_prompt_and_later_pauses_double_up_to_a_minute(either):

@@ -146,6 +146,16 @@ def test_a_part_that_only_its_pickle_shows_is_replaced_if_it_has_changed(part, c
     assert snapshot.restored()[0] is not part
 
 
+def test_a_part_that_cannot_be_put_back_does_not_keep_the_others_from_it():
+    before, handle, after = row = [[], Handle(), []]
+    snapshot = RowSnapshot(row)
+    before.append(1)
+    handle.size = 1
+    after.append(1)
+    assert not snapshot.restore()
+    assert before == after == []
+
+
 @pytest.mark.parametrize("part", [threading.Lock(), (one for one in "ab")])
 def test_a_row_with_what_cannot_be_pickled_is_never_restored(part):
     snapshot = RowSnapshot({"part": part})

@@ -117,6 +117,17 @@ def test_a_bad_row_fails_the_job_and_only_a_stale_process_repeats_the_task(
     assert "whole tasks" not in str(failed.value)
 
 
+@pytest.mark.parametrize("place", [0, 1])
+def test_in_a_chain_the_new_process_knows_which_function_has_used_its_tries(busy, monkeypatch, place):
+    monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: True)
+    functions = [lambda line: line]
+    functions.insert(place, slow(busy, {50: 9}))
+    rows = rr.read(busy.path, split_bytes=1 << 20).map(functions[0]).map(functions[1])
+    with rr.session(inline=True, divisible=True), pytest.raises(rr.TaskFailed, match="line 51"):
+        rows.count()
+    assert [attempt for line, attempt in busy.calls if line == "50"] == [1, 2, 3, 3]
+
+
 LOCK = threading.Lock()
 NAMES = {"a", "b"}
 

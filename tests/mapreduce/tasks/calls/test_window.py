@@ -5,7 +5,7 @@ import gzip
 import threading
 from collections import Counter
 from dataclasses import replace
-from itertools import chain, repeat
+from itertools import chain, cycle, repeat
 from types import SimpleNamespace
 
 import pytest
@@ -106,6 +106,19 @@ def test_as_many_calls_run_at_once_as_concurrency_says(service):
 
     assert service.threaded(call, concurrency=6).collect() == NUMBERS
     assert service.most_running == 6
+
+
+def test_so_they_do_if_the_gate_lets_them_start_one_by_one(service, monkeypatch):
+    waits_s = cycle([0.0, 1e-9])
+    monkeypatch.setattr(rate_limits.CallGate, "start", lambda *_: next(waits_s))
+    service.max_attempts = 1
+
+    def call(number, _):
+        service.wait_until(lambda: len(service.begun) >= 4)
+        return number
+
+    assert service.threaded(call).collect() == NUMBERS
+    assert service.most_running == 4
 
 
 def test_one_slow_call_does_not_stop_the_others(service):
