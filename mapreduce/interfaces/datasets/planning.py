@@ -105,6 +105,7 @@ class Plan(Generic[T]):
     closed: T
     options: Mapping[str, Any]
     rules: tuple[str, ...]
+    facts: Facts
 
 
 @judging_once()
@@ -125,7 +126,13 @@ def plan(compiler: Compiler, ends: Sequence[Node], action: Action[T], facts: Fac
         if not rule.follows_slots:
             unsliced = job
     return Plan(
-        job=job, unsliced=unsliced, compiler=compiler, closed=closed, options=options, rules=tuple(applied)
+        job=job,
+        unsliced=unsliced,
+        compiler=compiler,
+        closed=closed,
+        options=options,
+        rules=tuple(applied),
+        facts=facts,
     )
 
 

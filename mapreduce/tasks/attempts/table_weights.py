@@ -2,8 +2,6 @@
 
 A row's *weight* is at most its stored bytes, and depends on that row alone. So what is of an unknown type or
 layout weighs nothing.
-
-Shell: encodes the user's values.
 """
 
 from __future__ import annotations

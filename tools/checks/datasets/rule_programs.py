@@ -92,7 +92,7 @@ class Program(Chain):
         return self._joined(left, right, how, {}), [self._summary]
 
     def _tied(self) -> tuple[Both, list[Verb]]:
-        """A join whose partitions would change, if rows were not picked behind it."""
+        """A join whose partitions change, although rows are picked behind it."""
         self.picks = True
         left, right = self._full_table(20, ["jsonl"]), self._full_table(12, ["jsonl"])
         verbs: list[Verb] = [self._select, self._changed, self._summary]

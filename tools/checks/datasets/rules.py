@@ -5,8 +5,7 @@
 
 A program of `rule_programs` runs with all rules, without each one that has applied, and without all that
 optimize. Each run must give the rows of plain Python. The runs must also agree in order and columns, unless
-the inputs count as large and other optimizing rules have applied. Even then they must pick the same rows, as
-a `top` does among ties.
+the inputs count as large and other optimizing rules have applied.
 
 `--released` names a Python that has ringreduce 0.10.0. Its answer must be exactly that of `optimize=False`.
 A long run also fails if a rule has hardly ever applied.
@@ -50,6 +49,7 @@ def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[Progr
     def noted(*arguments: Any) -> Plan[Any]:
         planned = plan(*arguments)
         applied.update(planned.rules)
+        applied.update("free-aggregates" for step in planned.job.steps.values() if step.may_shrink)
         return planned
 
     with ExitStack() as stack:
@@ -74,10 +74,9 @@ def check(session: rr.Session, seed: int, released: Callable[[int], str] | None 
     runs |= {f"without {name}": _run(session, seed, frozenset({name})) for name in sorted(applied)}
     if all(rules & OPTIMIZING for _, rules in runs.values()):
         runs["optimize=False"] = _run(session, seed, OPTIMIZING)
-    has_free_order = is_large(seed) and not program.picks
     alike: dict[frozenset[str], dict[str, str]] = defaultdict(dict)
     for name, (run, rules) in runs.items():
-        alike[OPTIMIZING & rules if has_free_order else frozenset()][name] = run.answer
+        alike[OPTIMIZING & rules if is_large(seed) else frozenset()][name] = run.answer
     if released:
         alike[frozenset()]["released"] = released(seed)
     for answers in alike.values():
@@ -113,7 +112,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=float("inf"), help="begin no program after so long")
     given = parser.parse_args()
     ends_s = time.monotonic() + given.seconds
-    applied = Counter({rule.name: 0 for rule in RULES})
+    applied = Counter({rule.name: 0 for rule in RULES if getattr(rule, "is_listed", True)})
     done = wrong = 0
     # Peers count their partitions themselves, so no input is large there.
     seeds = (seed for seed in range(given.first, sys.maxsize) if given.on != "peers" or not is_large(seed))

@@ -169,7 +169,7 @@ class Invariants:
         partitions = self._partitions(job, record, stage)
         if job.graph[stage].has_shuffle and stage + 1 < len(record.stages):  # freed runs are no excuse
             parts = record.stages[stage + 1].winners
-            partitions = [one for one in partitions if not parts or parts[one] is None]
+            partitions = [one for one in partitions if not parts or parts[one % len(parts)] is None]
         patience_s = 2 * self._swarm.config.lost_grace_s
         here = [
             node

@@ -57,6 +57,7 @@ class JobsScenario:
         trace: where to record.
         leader, worker, process, apply: what to run; tests plant mistakes in them.
         calm: no faults at all, for measuring.
+        names: the workloads to draw from.
     """
 
     healing_limit_s = HEALING_LIMIT_S
@@ -73,6 +74,7 @@ class JobsScenario:
         process: type[JobProcess] = JobProcess,
         apply: Apply = apply,
         calm: bool = False,
+        names: tuple[str, ...] = NAMES,
     ) -> None:
         self._process = process
         self._apply = apply
@@ -120,7 +122,7 @@ class JobsScenario:
             happened=Counter(),
             fired=self.fired,
         )
-        self._names = [draw.choice(NAMES) for _ in range(draw.choice([1, 1, 1, 2]))]
+        self._names = [draw.choice(names) for _ in range(draw.choice([1, 1, 1, 2]))]
 
     @property
     def title(self) -> str:

@@ -156,6 +156,8 @@ _JOBS: dict[str, tuple[Job, int]] = {
     ),
 }
 NAMES = tuple(_JOBS)
+# No seed draws this one. Its shuffle is light, so one task reduces all partitions.
+_JOBS["merged"] = (Job(steps={"index": Step(mapper=words_with_place, reducer=in_order, may_merge=True)}), 4)
 
 
 @dataclass(frozen=True, slots=True)

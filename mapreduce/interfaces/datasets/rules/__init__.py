@@ -10,9 +10,9 @@ calls, and only of functions that do nothing but compute.
 
 A rule that `optimizes` may change the default number of parts of a larger shuffle, the order that follows
 from it, and how a combiner's values are divided among tasks. It decides by the input's bytes and the user's
-code, never by slots or time. `row_order` says where the order must stay, and `plain_functions` which
-functions may lose their own tasks. `widths` has the rule for the tasks of large stages. Rules ask about a
-step's functions only through `verdicts`.
+code, never by slots or time. `row_order` says where no order shows, `order_users` where it must stay, and
+`plain_functions` which functions may lose their own tasks. `widths` has the rule for the tasks of large
+stages. Rules ask about a step's functions only through `verdicts`.
 
 Each rule shows a plan before and after it. There `[…]` is a step, `|` is its shuffle, and `->` stands for
 rows that one step stores for the next.

@@ -36,7 +36,7 @@ from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.plan import default_partitions, lineage
 
-__all__ = ["apply", "with_needed_tasks"]
+__all__ = ["apply"]
 
 
 def apply(job: Job, facts: Facts) -> Job:
@@ -52,7 +52,7 @@ def apply(job: Job, facts: Facts) -> Job:
     readers = readers_of(job)
     changed: dict[str, Step] = {}
     for name in names:
-        if (step := with_needed_tasks(job, name, facts)) is None:
+        if (step := _with_needed_tasks(job, name, facts)) is None:
             continue
         changed[name] = replace(step, may_shrink=True)
         for later in readers[name]:
@@ -65,7 +65,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def with_needed_tasks(job: Job, name: str, facts: Facts) -> Step | None:
+def _with_needed_tasks(job: Job, name: str, facts: Facts) -> Step | None:
     """Return an aggregate whose readers lose no task if its parts become fewer; None if there is none."""
     step = job.steps[name]
     following = [job.steps[one] for one in _fed_by(job, name)]

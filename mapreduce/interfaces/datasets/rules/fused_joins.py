@@ -17,6 +17,7 @@ decides the parts of an output. So it must be known beforehand:
 the join                                            its tables
 ==================================================  ========================================================
 has `partitions`, or its session has                are not stored
+gets them from its files (`join_partitions`)        are not stored
 reads large files on a ring, with no user function  are *measured* by a job that stores nothing
 otherwise                                           are stored
 ==================================================  ========================================================

@@ -54,7 +54,7 @@ from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.plan import default_partitions
 from mapreduce.records import readers
 
-__all__ = ["ROW_GROWTH", "apply", "file_bytes"]
+__all__ = ["ROW_GROWTH", "apply", "can_merge", "file_bytes"]
 
 # The rows of a compressed file are taken to be this many times its size.
 GROWTH = 4
@@ -81,7 +81,7 @@ def apply(job: Job, facts: Facts) -> Job:
             continue
         if name in hidden or (name in free and any(_is_large_text(one, facts) for one in sides.values())):
             changed[name] = replace(join, partitions=default_partitions(size_bytes, join.width))
-        elif _can_merge(facts) and not facts.keeps_order():
+        elif can_merge(facts) and not facts.keeps_order():
             partitions = default_partitions(ROW_GROWTH * size_bytes, join.width)
             fused = with_sides_of_files(facts, replace(join, partitions=partitions, may_merge=True), sides)
             if fused.sides:
@@ -103,8 +103,8 @@ def file_bytes(steps: Iterable[Step], facts: Facts) -> int | None:
     return total_bytes
 
 
-def _can_merge(facts: Facts) -> bool:
-    """Dask, Ray and Spark have a task for each partition."""
+def can_merge(facts: Facts) -> bool:
+    """Whether one task can reduce several partitions. On Dask, Ray and Spark it cannot."""
     return facts.session.engine.is_local or facts.session.engine.outlives_client
 
 

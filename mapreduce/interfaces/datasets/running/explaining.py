@@ -28,6 +28,7 @@ from mapreduce.interfaces.datasets.running.groundwork import (
     needing_jobs,
     reads_right_itself,
 )
+from mapreduce.interfaces.datasets.running.stored_lines import stored_lines
 from mapreduce.interfaces.datasets.sources.source_nodes import items_node
 from mapreduce.interfaces.datasets.verdicts import Division, verdict_of
 from mapreduce.interfaces.sessions.session import Session
@@ -88,10 +89,12 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
             reuse = session.kept.explain(session.with_initializer(job), (), **session.options)
     lines.append(f"{title}: {_counted(len(job.steps), 'step')}")
     divisions = _division_lines(session, job)
+    stored = stored_lines(job, planned.facts)
     for name, step in job.steps.items():
         parts = [*_reads(session, job, step), *_does(step, compiler.descriptions.get(name, ""))]
         parts += _remarks(step, has_earlier_jobs=bool(joins))
         lines.append(f"  {name}: {'; '.join(filter(None, [*parts, reuse.get(name)]))}")
+        lines += (f"    {line}" for line in stored.get(name, ()))
         lines += divisions.get(name, [])
     if planned.rules:
         lines.append(f"  rules: {', '.join(planned.rules)}")
@@ -220,6 +223,8 @@ def _reads(session: Session, job: Job, step: Step) -> list[str]:
 def _remarks(step: Step, *, has_earlier_jobs: bool) -> list[str]:
     """Say how a step's output is cut and kept."""
     remarks = []
+    if step.may_merge:
+        remarks.append(f"{step.partitions} reduce tasks, or one if its tables prove small")
     if step.pieces > 1:
         remarks.append(f"cut for {step.pieces} tasks or more, as a slow function may follow")
     keep = getattr(step, "keep", None)

@@ -26,7 +26,7 @@ Rows = rr.Dataset[Any]
 
 
 @pytest.mark.parametrize("pick", [lambda rows: rows.distinct("k"), lambda rows: rows.repartition(2)])
-def test_a_join_keeps_its_partitions_before_a_shuffle_that_follows_the_order_of_rows(
+def test_a_join_keeps_its_partitions_before_a_cache_whose_rows_follow_from_their_order(
     pick: Callable[[Rows], Rows], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     pytest.importorskip("pyarrow")
@@ -35,7 +35,7 @@ def test_a_join_keeps_its_partitions_before_a_shuffle_that_follows_the_order_of_
     Path("b.csv").write_text("k,w\n1,2\n")
     joined = rr.read_csv("a.csv").join(rr.read_csv("b.csv"), "k")
     assert "join-partitions" in explained(joined)
-    assert "join-partitions" not in explained(pick(joined))
+    assert "join-partitions" not in explained(pick(joined).map(str, cache="texts"))
 
 
 def test_a_join_does_not_take_over_a_function_on_stored_pairs() -> None:

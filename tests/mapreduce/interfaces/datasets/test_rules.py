@@ -94,7 +94,7 @@ def test_a_large_join_before_an_aggregate_reads_its_files_itself_and_explain_say
 @pytest.mark.usefixtures("large")
 def test_a_join_that_filters_have_made_small_stays_in_key_order() -> None:
     few = left().filter(lambda row: row["v"] < 0.4).select("k")
-    assert not rules_of(few.join(right().select("k"), "k").collect)
+    assert rules_of(few.join(right().select("k"), "k").collect) == {"join-partitions"}
 
 
 @pytest.mark.usefixtures("large")
@@ -111,20 +111,15 @@ def test_small_files_are_stored_since_they_may_stand_for_many_rows() -> None:
 @pytest.mark.parametrize(
     "action",
     [
-        lambda rows: rows.take(2),
-        lambda rows: rows.top(1, "k").collect(),
-        lambda rows: rows.top(1, next(iter(TOTAL))).collect(),
-        lambda rows: rows.limit(2).collect(),
         lambda rows: rows.sample(0.5).collect(),
-        lambda rows: rows.distinct(len).collect(),
-        lambda rows: rows.repartition(2).collect(),
-        lambda rows: rows.map_batches(lambda some: some[:1], size=2).collect(),
-        lambda rows: rows.keep().count(),
         lambda rows: rows.map(lambda _: next(NUMBERS)).count(),
-        lambda rows: rr.items([{"k": 1}]).join(rows, "k", broadcast=True).take(1),
+        lambda rows: rows.distinct(len).map(str, cache="texts").collect(),
+        lambda rows: rows.map_batches(lambda some: some[:1], size=2).map(str, cache="texts").collect(),
+        lambda rows: rows.keep().sample(0.5).count(),
+        lambda rows: rr.items([{"k": 1}]).join(rows, "k", broadcast=True).sample(0.5).take(1),
     ],
 )
-def test_partitions_stay_where_rows_may_be_picked_by_their_order(action: Any) -> None:
+def test_partitions_stay_where_a_sample_state_or_a_cache_depends_on_the_order(action: Any) -> None:
     assert not ran(lambda: action(joined().aggregate(TOTAL, "k")))[1]
 
 

@@ -77,7 +77,7 @@ def test_nothing_is_broadcast_where_order_or_calls_could_show() -> None:
         joined(),
         joined(partitions=2).aggregate(TOTAL),
         joined().map(dict).aggregate(TOTAL),
-        joined().aggregate(TOTAL, "name").top(1, "total"),
+        joined().aggregate(TOTAL, "name").sample(0.5),
         joined().aggregate(TOTAL).map(counted),
         left.map(counted).join(right, "k").aggregate(TOTAL),
         left.join(right.map(counted), "k").aggregate(TOTAL),

@@ -160,7 +160,7 @@ def test_a_join_that_reads_its_own_tables_still_does_so_on_many_slots() -> None:
 
 def test_a_shuffle_whose_order_ends_in_a_sum_gets_more_partitions_and_the_last_one_does_not() -> None:
     wide, narrow = (stages(lambda: sums(joined()).collect(), off=off) for off in ((), WIDTH_RULES))
-    assert (wide["join reduce"], narrow["join reduce"]) == (48, 4)
+    assert (wide["join reduce"], narrow["join reduce"]) == (48, 7)
     assert wide["reduce_by_key reduce"] == narrow["reduce_by_key reduce"]
 
 
@@ -186,8 +186,8 @@ ORDER_SHOWS: dict[str, Callable[[Rows], object]] = {
 
 
 @pytest.mark.parametrize("name", ORDER_SHOWS)
-def test_partitions_stay_where_their_order_shows(name: str) -> None:
-    assert stages(lambda: ORDER_SHOWS[name](joined()))["join reduce"] == 4
+def test_a_join_gets_no_width_where_its_order_shows(name: str) -> None:
+    assert stages(lambda: ORDER_SHOWS[name](joined()))["join reduce"] == 7
 
 
 def test_partitions_stay_where_they_would_multiply_the_states_that_decide_an_aggregates_parts() -> None:
@@ -211,9 +211,11 @@ def test_partitions_stay_for_a_reducer_with_state() -> None:
 
 STORING: dict[str, Callable[[Rows], object]] = {
     "a cache": lambda rows: rows.map(str, cache="texts").count(),
-    "a keep": lambda rows: rows.keep().count(),
+    "a keep before a cache": lambda rows: rows.keep().map(str, cache="texts").count(),
     "a named keep": lambda rows: rows.keep(f"sums-{len(list(Path().glob('.ringreduce/**/*')))}").count(),
-    "a broadcast": lambda rows: rr.items([(1, 1)]).join(rows, broadcast=True).count(),
+    "a broadcast before a cache": lambda rows: (
+        rr.items([(1, 1)]).join(rows, broadcast=True).map(str, cache="texts").count()
+    ),
 }
 
 

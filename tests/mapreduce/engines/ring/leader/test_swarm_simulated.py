@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
+from functools import partial
 
 import pytest
 
@@ -13,7 +14,7 @@ from tools.simulation.jobs.misfortunes import ROUGH
 from tools.simulation.jobs.planted import PLANTS, Plant
 from tools.simulation.jobs.seeds import JobsScenario, jobs_maker
 from tools.simulation.jobs.store import JobFault
-from tools.simulation.jobs.workloads import NAMES
+from tools.simulation.jobs.workloads import NAMES, workload
 from tools.simulation.scenario import Outcome, run_scenario
 from tools.simulation.trace import Trace
 
@@ -114,6 +115,16 @@ def test_no_map_is_run_again_where_at_most_r_minus_one_peers_are_down_at_once(
     gentle = [totals for is_gentle, totals in runs.totals if is_gentle]
     assert sum(totals.peers_lost for totals in gentle) > losses
     assert sum(totals.maps_run_again + totals.parts_run_again for totals in gentle) == 0
+
+
+@pytest.mark.parametrize(
+    "first", [pytest.param(0, marks=pytest.mark.gate), *seeds(range(CHUNK, SEEDS, CHUNK))]
+)
+def test_a_merged_stage_gives_one_whole_part_whatever_happens_to_the_peers(first: int) -> None:
+    assert len(workload("merged").parts) == 1
+    for seed in range(first, first + CHUNK):
+        outcome = run_scenario(partial(JobsScenario, names=("merged",)), seed)
+        assert outcome.violation is None, f"seed {seed} ({outcome.title}): {outcome.violation}"
 
 
 def test_a_seed_repeats_to_the_bit() -> None:

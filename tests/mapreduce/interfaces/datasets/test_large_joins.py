@@ -1,0 +1,201 @@
+"""A join of large files stores no table, whatever follows, and one that proves small keeps its one part."""
+
+import io
+from itertools import count
+from operator import add
+from pathlib import Path
+from unittest import mock
+
+import pytest
+import ringreduce as rr
+
+from mapreduce import plan
+from mapreduce.interfaces.datasets.running import groundwork
+from mapreduce.records.shuffle.run_format import RunWriter
+from mapreduce.records.values.pickled import pickling
+from mapreduce.tasks.attempts.table_weights import Scale
+from tests.mapreduce.interfaces.datasets import join_queries
+from tests.mapreduce.interfaces.datasets.join_queries import SUMS, Query, article, sale
+from tests.seeds import seeds
+
+pytestmark = pytest.mark.usefixtures("_in_own_directory")
+NUMBERS = count()
+
+
+@pytest.fixture(autouse=True)
+def _large(monkeypatch):
+    pytest.importorskip("pyarrow")
+    monkeypatch.setattr(plan, "BYTES_PER_PARTITION", join_queries.PARTITION_BYTES)
+    monkeypatch.setattr(plan, "WIDE_TASK_BYTES", join_queries.WIDE_TASK_BYTES)
+
+
+def traced(action, slots=1, **options):
+    """Return an action's answer, and the attempts of each stage."""
+    traces = []
+    with (
+        rr.session(inline=True, on_trace=traces.append, **options) as session,
+        mock.patch.object(session, "slots_for_slices", return_value=slots),
+    ):
+        answer = action()
+    return answer, {
+        f"{stage.step} {stage.kind}": [one for one in trace.attempts if one.stage == stage.index]
+        for trace in reversed(traces)
+        for stage in trace.stages
+    }
+
+
+def check(seed):
+    query = Query(seed)
+    answer, stages = traced(lambda: query.run("out"))
+    if "join map" in stages:  # or the small table was broadcast
+        assert next(iter(stages)) == "join map" or query.ending == "write_csv", query.words
+    assert repr(traced(lambda: Query(seed).run("wide"), slots=5)[0]) == repr(answer), query.words
+    if query.is_small:
+        assert repr(traced(lambda: Query(seed).run("plain"), optimize=False)[0]) == repr(answer), query.words
+    elif "join reduce" in stages and "pairs" not in query.words:
+        assert len(stages["join reduce"]) > 1, query.words
+
+
+@pytest.mark.parametrize("seed", range(24))
+def test_a_generated_join_is_right_stores_no_table_and_keeps_a_small_ones_order_and_parts(seed):
+    check(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(range(24, 400)))
+def test_more_generated_joins(seed):
+    check(seed)
+
+
+@pytest.mark.slow
+@pytest.mark.gate
+@pytest.mark.parametrize("first", [0, 12])
+def test_peers_merge_a_join_that_proves_small_into_the_same_part(first, shared_ring):
+    for seed in range(first, first + 12):
+        if Query(seed).is_small:
+            with rr.session(on=shared_ring):
+                answer = Query(seed).run(f"ring-{seed}")
+            assert repr(answer) == repr(traced(lambda: Query(seed).run(f"here-{seed}"))[0]), seed  # noqa: B023
+
+
+def joined():
+    Query(0)
+    return rr.read("sales.txt").map(sale).join(rr.read("articles.txt").map(article), "item")
+
+
+@pytest.mark.parametrize(
+    "ending",
+    [
+        lambda rows: rows.top(3, "price").collect(),
+        lambda rows: rows.take(3),
+        lambda rows: rows.limit(3).collect(),
+        lambda rows: rows.keep().count(),
+        lambda rows: rows.distinct("n").collect(),
+        lambda rows: rows.map(str, cache="c").collect(),
+        rr.Dataset.show,
+    ],
+)
+def test_what_follows_an_aggregate_does_not_make_its_join_store_more(ending):
+    def of_join(action):
+        stages = traced(action)[1]
+        assert next(iter(stages)) == "join map"
+        return sum(one.bytes_out for name in ("join map", "join reduce") for one in stages[name])
+
+    totals = joined().aggregate(SUMS, by="shop")
+    assert of_join(lambda: ending(totals)) <= 1.1 * of_join(totals.collect)
+
+
+def test_the_pairs_for_reduce_by_key_are_made_in_the_joins_tasks():
+    sums = joined().map(lambda row: (row["shop"], row["price"])).reduce_by_key(add)
+    stages = traced(sums.collect)[1]
+    shuffled, given = (sum(one.bytes_out for one in stages[name]) for name in ("join map", "join reduce"))
+    assert given < shuffled / 5
+
+
+USERS = {
+    "the state of map(<lambda>)": lambda rows: rows.map(lambda row: (next(NUMBERS) * 0, row)),
+    "sample": lambda rows: rows.sample(0.5, seed=1),
+    "the cache of map(str)": lambda rows: rows.limit(5).map(str, cache="c"),
+}
+
+
+@pytest.mark.parametrize("user", USERS)
+@pytest.mark.parametrize("is_aggregated", [False, True])
+def test_an_order_stays_if_state_a_sample_or_a_cache_depends_on_it_and_explain_names_that(
+    user, is_aggregated
+):
+    def rows():
+        return USERS[user](joined().aggregate(SUMS, by="id") if is_aggregated else joined())
+
+    assert traced(rows().collect)[0] == traced(rows().collect, optimize=False)[0]
+    assert f"map is stored first, since {user} depends on the order" in traced(rows().explain)[0]
+
+
+def test_a_cache_directly_behind_a_join_gets_the_same_rows_in_any_order():
+    assert next(iter(traced(joined().map(str, cache="c").count)[1])) == "join map"
+
+
+@pytest.mark.parametrize("size", [None, 5])
+def test_a_function_that_cannot_be_divided_gets_no_fewer_tasks_behind_an_aggregate(size, monkeypatch):
+    monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
+    monkeypatch.setattr(plan, "WIDE_TASK_BYTES", 1_500)
+    rows = joined().aggregate(SUMS, by="id").map_batches(list, size=size, divisible=False)
+    before, after = (traced(rows.collect, optimize=one)[1]["map_batches map"] for one in (False, True))
+    assert len(after) >= len(before) > 1
+
+
+def test_a_joins_functions_see_each_row_once_and_a_ring_is_told_that_it_may_merge():
+    def counted(line):
+        rr.task.counters["lines"] += 1
+        return sale(line)
+
+    plans = []
+    make = groundwork.plan
+    Query(0)
+    rows = rr.read("sales.txt").map(counted).join(rr.read("articles.txt").map(article), "item")
+    with mock.patch.object(groundwork, "plan", lambda *given: plans.append(make(*given)) or plans[-1]):
+        stages = traced(rows.collect)[1]
+    assert [step.may_merge for one in plans for step in one.job.steps.values()] == [True]
+    assert sum(one.records_in for one in stages["join map"]) == 460
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        {"a": 1, "b": "é" * 40, "c": [1.5, None, b"x"], "d": (1, 2)},
+        {"a": 1 << 80, "b": {1, 2}, "c": "\ud800"},
+        {"a": Path("x"), "b": {"deep": [{"er": True}]}},
+    ],
+)
+def test_a_row_weighs_no_more_than_it_takes_in_a_table(row):
+    scale, file = Scale(0), io.BytesIO()
+    writer = RunWriter(file, "table")
+    with pickling(bytes):
+        writer.write_stream(scale.of_pairs(iter([(None, row)] * 50)))
+    assert 0 < scale.weight_bytes <= writer.finish()
+
+
+def test_a_task_stops_weighing_only_once_it_is_too_heavy_by_itself():
+    scale = Scale(0)
+    assert len(list(scale.of_pairs((None, "x" * 30) for _ in range(1_000)))) == 1_000
+    assert plan.BYTES_PER_PARTITION < scale.weight_bytes <= plan.BYTES_PER_PARTITION + 31
+    assert [plan.reduce_tasks(9, plan.BYTES_PER_PARTITION + more, 0) for more in (0, 1)] == [1, 9]
+
+
+@pytest.mark.parametrize(
+    ("rows", "words"),
+    [
+        (lambda: joined().map(print), "its rows are stored, since map(print) may be slow"),
+        (lambda: joined().aggregate(SUMS), "aggregate is a step of its own, which gets only the columns"),
+        (lambda: joined().keep("name"), "map is stored first, since a named keep"),
+        (lambda: rr.items([{"a": 1}]).join(rr.items([{"a": 1}]), "a"), "since the join's input is small"),
+        (lambda: (one := rr.read("sales.txt").map(sale)).join(one, "id"), "both read it"),
+        (
+            lambda: rr.read("sales.txt").map(sale, max_attempts=1).join(rr.read_csv("articles.csv"), "item"),
+            "since map(sale) has state or options",
+        ),
+    ],
+)
+def test_explain_says_why_a_table_or_a_joins_rows_are_stored(rows, words):
+    Query(0)
+    assert words in traced(rows().explain)[0]
