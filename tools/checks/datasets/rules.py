@@ -40,6 +40,8 @@ OPTIMIZING = frozenset(rule.name for rule in RULES if rule.optimizes)
 PEERS = 3
 # A rule must apply to one of so many programs.
 RAREST = 200
+# These need many slots or waiting calls, which other generated programs have.
+TESTED_ELSEWHERE = frozenset({"wide-stages", "slot-widths", "shares"})
 
 
 def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[Program, set[str]]:
@@ -112,7 +114,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=float("inf"), help="begin no program after so long")
     given = parser.parse_args()
     ends_s = time.monotonic() + given.seconds
-    applied = Counter({rule.name: 0 for rule in RULES if getattr(rule, "is_listed", True)})
+    applied = Counter({rule.name: 0 for rule in RULES if rule.name not in TESTED_ELSEWHERE})
     done = wrong = 0
     # Peers count their partitions themselves, so no input is large there.
     seeds = (seed for seed in range(given.first, sys.maxsize) if given.on != "peers" or not is_large(seed))
