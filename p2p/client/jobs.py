@@ -204,7 +204,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         """Return what is known of the job without asking."""
         if self._view is None:
             return f"<JobHandle {self.id[:ID_CHARS]}>"
-        state = self._view.state.value
+        state = self._view.shown_state
         doing = "" if self._view.state.is_final else f", {progress_line(self._view)}"
         return f"<JobHandle {self.id[:ID_CHARS]} of {self._view.name}: {state}{doing}>"
 
@@ -256,7 +256,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
                 lacks_quorum = news.condition is Condition.QUORUM_LOST
                 yield from differ.events_of(news)
                 if news.state.is_final:
-                    text = f"job {self.id[:12]} has ended: {news.state}"
+                    text = f"job {self.id[:12]} has ended: {news.shown_state}"
                     yield JobEvent(kind="ended", text=text, at_s=news.ended_at_s, view=news)
                     return
             if self.on_tick is not None:
@@ -439,7 +439,7 @@ def close_task_folder(folder: TaskFolder | None) -> None:
 def progress_line(view: q.JobView) -> str:
     """Return a job's progress as one line: the stage that runs, and how many there are."""
     if view.state.is_final:
-        return f"{view.state}"
+        return view.shown_state
     if (number := running_stage(view)) is None:
         return "finishing"
     stage = view.stages[number]

@@ -30,7 +30,7 @@ def report_html(trace: JobTrace) -> str:
     summary = trace.summary
     # "<" could end the element, or begin a comment that hides its end.
     data = json.dumps(page_data(trace), separators=(",", ":")).replace("<", "\\u003c")
-    lines = [f"{summary.name} ({summary.job_id}): {summary.state} after {summary.wall_s:.2f} s"]
+    lines = [f"{summary.name} ({summary.job_id}): {summary.shown_state} after {summary.wall_s:.2f} s"]
     if summary.failure:
         lines.append(summary.failure)
     lines += [*trace.traceback.splitlines(), *(stage.skew.text for stage in trace.stages if stage.skew)]

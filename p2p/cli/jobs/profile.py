@@ -48,6 +48,7 @@ def profile(job: str, top: int, format: str, **where_to: Any) -> None:
     summary = trace.summary
     if format == "json":
         about = {"id": summary.job_id, "name": summary.name, "state": summary.state}
+        about["shown_state"] = summary.shown_state
         click.echo(json.dumps(about | to_builtins(found) | {"lines": to_builtins(found.lines[:top])}))
     elif found.sampled_s:
         click.echo("\n".join(map(plain, _lines(found, top))))

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.reports.report.model import page_data
+from mapreduce.reports.report.page import report_html
 from mapreduce.reports.traces.analysis import build_trace
 from mapreduce.reports.traces.trace import JobTrace
 from p2p.cli.jobs import manage, traces
 from p2p.cli.jobs.status import StatusSnapshot, show_status
+from p2p.client.jobs import JobHandle, progress_line
 from p2p.jobs.views import row_of, view_of
 from p2p.metrics.families import Samples
 from p2p.traces.heads import head_of
@@ -41,6 +44,16 @@ def test_all_agree_on_an_end_whatever_the_jobs_name(end: str, capsys: pytest.Cap
     samples = Samples()
     samples.add_jobs([row])
     assert f'jobs{{state="{end.removeprefix("SCRIPT_").lower()}"}} 1'.encode() in samples.text()
+
+
+def test_a_handle_and_a_report_without_scripts_call_a_failed_script_failed() -> None:
+    view = view_of(record("SCRIPT_FAILED"), plan(), members=(), epoch=0)
+    handle = JobHandle(Mock(), view.job)
+    handle._follow = lambda: iter([view])  # type: ignore[method-assign]
+    *_, ended = handle.events()
+    for text in (ended.text, repr(handle), progress_line(view)):
+        assert "SCRIPT_FAILED" in text
+    assert "SCRIPT_FAILED after" in report_html(build_trace({}, head_of(view)))
 
 
 def test_programs_still_read_a_failed_script_as_committed(capsys: pytest.CaptureFixture[str]) -> None:
