@@ -79,7 +79,7 @@ from mapreduce.system.sharing.paths import VARIABLE as SHARE_VARIABLE
 from mapreduce.tasks.temporary import script_start
 from mapreduce.tasks.temporary.listing import temporary_files
 
-__all__ = ["FileSaver", "Script"]
+__all__ = ["FileSaver", "Script", "count_as_failed"]
 
 _FROM_OUTSIDE = (signal.SIGHUP, signal.SIGKILL, signal.SIGTERM)
 # Other crashes and missing modules are seldom due to the machine, and the script may have run for days.
@@ -268,7 +268,13 @@ class Script:
             try:
                 yield from file_rows(self.words[0], here, [name])
             except BadValue as error:
+                count_as_failed()
                 yield "failed", os.fsencode(self.words[0]), str(error)
+
+
+def count_as_failed() -> None:
+    """Have the script shown as failed. Unless it has failed by itself, its client will exit with 1."""
+    task.counters.setdefault(SCRIPT_EXIT_COUNTER, 1)
 
 
 def _temporary_directory() -> tempfile.TemporaryDirectory[str]:

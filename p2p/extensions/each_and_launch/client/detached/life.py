@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from mapreduce.context import task
-from mapreduce.extensions.each_and_launch.launch import Script
+from mapreduce.extensions.each_and_launch.launch import Script, count_as_failed
 from mapreduce.extensions.each_and_launch.mentions import paths_in
 from mapreduce.extensions.each_and_launch.second_opinion import try_elsewhere
 from mapreduce.stored_by_name import stored_by_name
@@ -58,7 +58,7 @@ class DetachedScript(Script):
             situation = _situation(plan, folder, self.variables)
             if refused := _unreached_arguments(situation):
                 try_elsewhere(self.words[0], failures_in_life(refused, {})[0])
-                yield from rows_of(refused, {}, self.words[0])
+                yield from _counting_failures(rows_of(refused, {}, self.words[0]))
                 yield "exit", 1
                 return
             states = {item.name: item.state for item in plan.items if item.state}
@@ -72,7 +72,7 @@ class DetachedScript(Script):
                 found = notices_in(situation.misses_file) + notices_in(situation.file)
                 if refused := [notice for notice in found if notice.kind == UNREACHED]:
                     try_elsewhere(self.words[0], failures_in_life(refused, {})[0])
-                yield from rows_of(found, plan.variable_marks, self.words[0])
+                yield from _counting_failures(rows_of(found, plan.variable_marks, self.words[0]))
                 if found:
                     yield command_row(found, plan.variable_marks, plan.command_start, plan.words)
                 folder.note_mounts()
@@ -81,6 +81,13 @@ class DetachedScript(Script):
             finally:
                 folder.close()  # a life that was stopped does not return from the next line
                 saver.finish()
+
+
+def _counting_failures(rows: Iterable[Any]) -> Iterator[Any]:
+    for row in rows:
+        if row[0] == "failed":
+            count_as_failed()
+        yield row
 
 
 def _situation(plan: Plan, folder: LifeFolder, sent: Iterable[str]) -> Situation:
