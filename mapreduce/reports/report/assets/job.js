@@ -61,7 +61,7 @@ function findings(job, status) {
   return h(
     "div.findings",
     { id: "findings" },
-    failure && notice("bad", state === "CANCELLED" ? "Cancelled" : "Failed", h("span.lines", failure),
+    failure && notice("bad", state === "CANCELLED" ? "Cancelled" : "Failed", h("span.lines", named(failure)),
       traceback && h("pre", traceback)),
     status?.waiting_for && notice("warn", "Waiting", status.waiting_for),
     status?.warnings?.length > 0 && notice("warn", "Missing", h("span.lines", status.warnings.join("\n"))),
