@@ -7,6 +7,8 @@ stdout, everything else to stderr.
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
@@ -28,6 +30,7 @@ from p2p.cli.options import (
 )
 
 if TYPE_CHECKING:
+    from p2p.client.job_client import JobClient
     from p2p.messages.jobs import JobRow
 
 __all__ = ["attach", "cancel", "jobs", "result", "status"]
@@ -39,7 +42,7 @@ def jobs(format: str, **where_to: Any) -> None:
     """List the jobs of the ring, newest first.
 
     age_s stops at a job's end, so it is the duration of a finished job. submitted is in local time.
-    A failure stays until you attach to it or remove it. Once it has expired, only 'status' shows more.
+    A failure that no client has followed stays until you remove it. Once it has expired, see 'status'.
     """
     with Where(**where_to).client() as client:
         answer = client.jobs(with_expired=True)
@@ -135,7 +138,11 @@ def attach(job: str, peer_timeout: float, **given: Any) -> int:
             raise UsageError("give either -o, for copies of the files, or --share, to apply the changes here")
         options = replace(options, share=given["share"])
     options.check(job=job)
-    with interruptible(), options.where.client() as client, Reporter(quiet=options.quiet) as reporter:
+    with (
+        interruptible(),
+        _client_for(job, options.where) as client,
+        Reporter(quiet=options.quiet) as reporter,
+    ):
         handle = JobHandle(client, client.find(job))
         handle.finishing_options = {"env": given["env"]}
         try:
@@ -174,7 +181,7 @@ def result(
 
     options = FollowOptions(where=Where(**where_to), output=output, overwrite=overwrite, quiet=True)
     options.check(job=job)
-    with interruptible(), options.where.client() as client:
+    with interruptible(), _client_for(job, options.where) as client:
         handle = JobHandle(client, client.find(job))
         handle.finishing_options = {"env": env}
         view = handle.status()
@@ -200,7 +207,7 @@ def cancel(job: str, format: str, **where_to: Any) -> int:  # noqa: ARG001
     from p2p.client.progress import is_launch
     from p2p.errors import NoPeerReached
 
-    with Where(**where_to).client() as client:
+    with _client_for(job, Where(**where_to)) as client:
         found = client.find(job)
         before = client.view(found)
         view = before if before.state.is_final else client.cancel(found)
@@ -221,6 +228,25 @@ def cancel(job: str, format: str, **where_to: Any) -> int:  # noqa: ARG001
         raise NoPeerReached(f"job {found[:ID_CHARS]} could not be cancelled yet, it has no leader now{why}")
     click.echo(f"job {found[:ID_CHARS]} is {view.shown_state}", err=True)
     return 0 if view.state is JobStatus.CANCELLED else 1
+
+
+@contextmanager
+def _client_for(job: str, where: Where) -> Iterator[JobClient]:
+    """Yield a client. If the job proves unknown, but `jobs` still lists its failure, the error says so."""
+    from p2p.client.job_client import JobUnknown, is_id_prefix
+
+    with where.client() as client:
+        try:
+            yield client
+        except JobUnknown:
+            rows = client.jobs(job, with_expired=True).jobs if is_id_prefix(job) else ()
+            if len(rows) != 1 or not rows[0].is_expired:
+                raise
+            short = rows[0].job[:ID_CHARS]
+            raise JobUnknown(
+                f"job {short} has failed, and its data has expired: 'ringreduce status {short}' shows why, "
+                f"and 'ringreduce rm {short}' takes it off the list"
+            ) from None
 
 
 # ---- how things are shown ----------------------------------------------------------------------------------

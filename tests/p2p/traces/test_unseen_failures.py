@@ -5,9 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import MagicMock, Mock
 
+import click
 import pytest
+from click.testing import CliRunner
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.outcome import Failure, JobStatus
@@ -15,6 +17,9 @@ from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.plan import SCRIPT_EXIT_COUNTER
 from mapreduce.reports.traces.archive import Archive
 from p2p.answers.queries import Gathering, JobList
+from p2p.cli.jobs import manage
+from p2p.cli.options import Where
+from p2p.client.job_client import JobUnknown
 from p2p.client.jobs import JobHandle
 from p2p.jobs.views import row_of, view_of
 from p2p.messages import inquiries as iq
@@ -125,3 +130,19 @@ def test_a_client_says_once_that_it_has_seen_a_failure(end: str) -> None:
     for _ in range(2):
         handle._take(view_of(record(end), plan(), members=(), epoch=0))
     assert client.release.call_count == ("FAILED" in end)
+
+
+@pytest.mark.parametrize("command", [manage.attach, manage.result, manage.cancel])
+@pytest.mark.parametrize("name", [JOB, JOB[:12]])
+def test_a_listed_failure_that_has_expired_is_not_called_unknown(
+    command: click.Command, name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    peer = Peer(tmp_path)
+    peer.ends("FAILED")
+    unknown = Mock(side_effect=JobUnknown("no job is known"))
+    client = MagicMock(view=unknown, follow=unknown, find=Mock(return_value=JOB) if name == JOB else unknown)
+    client.__enter__.return_value = client
+    client.jobs.return_value.jobs = peer.traces.history.unseen_failures(name)
+    monkeypatch.setattr(Where, "client", lambda _: client)
+    monkeypatch.setattr(manage, "follow_job", unknown)
+    assert "has failed, and its data has expired" in CliRunner().invoke(command, [name]).stderr
