@@ -46,6 +46,7 @@ UNKEPT = "ringreduce: not to be reused"
 SCRIPT_EXIT_COUNTER = "ringreduce: exit code of the script"
 LAUNCH_KEEP = "launch-"  # begins the names under which its actions are kept
 LAUNCH_VARIABLE = "RINGREDUCE_LAUNCHED_AS"
+PROJECT_VARIABLE = "RINGREDUCE_LAUNCHED_FROM"  # the user's folder, in a detached script
 LAUNCH_ACTIONS_VARIABLE = "RINGREDUCE_LAUNCH_ACTIONS"  # counts them; the environment outlives `os.execv`
 OWN_PEER_VARIABLE = "RINGREDUCE_OWN_PEER"
 # On a ring, a task finds a cache's folders among its side files: under these prefixes and the cache's name.
@@ -128,6 +129,21 @@ def default_partitions(input_bytes: int, width: int = 0) -> int:
     """Return the number of reduce tasks for a step that reads so many bytes, and has this `Step.width`."""
     partitions = max(-(-input_bytes // BYTES_PER_PARTITION), wide_tasks(input_bytes, width))
     return min(MAX_DEFAULT_PARTITIONS, partitions)
+
+
+def most_bytes_of_one(width: int) -> int:
+    """Return how many bytes a step with this `Step.width` may read, and have one default partition."""
+    return WIDE_TASK_BYTES if width > 1 else BYTES_PER_PARTITION
+
+
+def weight_counter(step: str) -> str:
+    """Return the counter in which the map tasks of a join with `Step.may_merge` weigh its tables."""
+    return f"ringreduce: weight of {step:.100}"
+
+
+def reduce_tasks(partitions: int, weight_bytes: int, width: int) -> int:
+    """Return how many tasks reduce a join with `Step.may_merge`. A single one reads all partitions."""
+    return 1 if weight_bytes <= most_bytes_of_one(width) else partitions
 
 
 def sampled(splits: Sequence[T]) -> list[T]:
