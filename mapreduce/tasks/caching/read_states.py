@@ -9,15 +9,16 @@ import os
 import re
 from hashlib import blake2b
 
-__all__ = ["is_secret", "state_of_file", "state_of_variable"]
+__all__ = ["is_secret", "is_value_of_secret", "state_of_file", "state_of_variable"]
 
+SETTINGS_BYTES = 32 << 10  # a larger file is not searched for keys, which takes 0.1 s for each MiB
 WHOLE_BYTES = 1 << 20  # of a larger file, such as a model, only samples count
 SAMPLES = 16
 
 _SECRET = r"(?:api[-_]?|(?<![a-z]))(?:key(?:_id)?|token|secrets?|password|passwd|auth|credentials?)"
 _SECRET_NAME = re.compile(rf"(?i){_SECRET}(?:\.\w+)?$|netrc$|\.pem$")
 _SECRET_SETTING = re.compile(
-    rf"""(?i)({_SECRET}["']?[ \t]*[=:])[ \t]*(?:"[^"\n]*"|'[^'\n]*'|\S+[ \t]*$)""".encode(), re.MULTILINE
+    rf"""(?i)({_SECRET}["']?[ \t]*[=:])[ \t]*(?:"[^"\n]*"|'[^'\n]*'|[^\s,]+[ \t]*$)""".encode(), re.MULTILINE
 )
 _LOCAL_PORT = re.compile(rb"(localhost|127\.0\.0\.1):\d+")  # a local server may get another at each start
 _PRESENT = b"present"
@@ -26,6 +27,11 @@ _PRESENT = b"present"
 def is_secret(name: str) -> bool:
     """Whether a variable or a file seems to hold a key or a token, which may change at any time."""
     return bool(_SECRET_NAME.search(name))
+
+
+def is_value_of_secret(text: str) -> bool:
+    """Whether a variable for a key has this value. Programs test whether it is the key, or its file."""
+    return any(value == text and is_secret(name) for name, value in os.environ.items())
 
 
 def state_of_variable(name: str, value: str | None) -> bytes:
@@ -43,7 +49,10 @@ def state_of_file(path: str) -> bytes:
         with open(path, "rb", buffering=0) as file:
             size_bytes = os.fstat(file.fileno()).st_size
             if size_bytes <= WHOLE_BYTES:
-                return _state_of(_SECRET_SETTING.sub(rb"\1", file.read()))
+                content = file.read()
+                if size_bytes > SETTINGS_BYTES:
+                    return blake2b(content).digest()
+                return _state_of(_SECRET_SETTING.sub(rb"\1", content))
             sample_bytes = WHOLE_BYTES // SAMPLES
             starts = ((size_bytes - sample_bytes) * number // (SAMPLES - 1) for number in range(SAMPLES))
             samples = b"".join(os.pread(file.fileno(), sample_bytes, start) for start in starts)

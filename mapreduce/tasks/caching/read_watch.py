@@ -11,6 +11,7 @@ The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its 
 
 Left out are keys, the files of the machine and of installed packages, side files, what was written since the
 job began, and a file that a row in flight names. If a peer lacks such a file, its folder is noted instead.
+So it is for a missing word of a command line, which may be a key rather than a path.
 
 Each name costs a few looks at the stack, and only so many are looked at. So a call costs as much as ever.
 
@@ -36,8 +37,13 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.tasks.caching.named_by_rows import is_named_by
-from mapreduce.tasks.caching.read_states import is_secret, state_of_file, state_of_variable
-from mapreduce.tasks.caching.reads import FILE, LIBRARY, PEER, USER, VARIABLE, WRITTEN, Read
+from mapreduce.tasks.caching.read_states import (
+    is_secret,
+    is_value_of_secret,
+    state_of_file,
+    state_of_variable,
+)
+from mapreduce.tasks.caching.reads import FILE, LIBRARY, PEER, UNNAMED, USER, VARIABLE, WRITTEN, Read
 from mapreduce.tasks.noticing import hooks, notices
 from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse
@@ -53,6 +59,7 @@ MAX_USES = 1_000  # so many files are compared with the rows in flight
 _ALL_CACHES = ""
 # These say how a machine connects or computes, and not what.
 _OF_MACHINE = re.compile(r"(?i)proxy|^ssl|_ca_bundle$|_threads$|^tz$")
+_IN_HIDDEN_FOLDER = re.compile(r"(^|/)\.(?!\./)[^/]+/")
 _CODE = (".py", ".pyc", ".so")
 
 
@@ -63,6 +70,7 @@ class _Found(NamedTuple):
 
 
 _IS_WRITTEN = _Found(b"", WRITTEN)
+_CLOSER_ORIGINS = {(LIBRARY, PEER), (UNNAMED, PEER)}  # a note of the second replaces one of the first
 
 
 class CallReads:
@@ -78,6 +86,14 @@ class CallReads:
         self.rows: dict[bytes, Any] = {}
         self.found: dict[tuple[str, str], _Found] = {}
         self.has_news = True
+
+    def takes(self, kind: str, name: str, origin: str) -> bool:
+        """Whether a use is news, and there is room for its note."""
+        earlier = self.found.get((kind, name))
+        if earlier is not None and (earlier.origin, origin) not in _CLOSER_ORIGINS:
+            return False
+        alike = sum((key[0], one.origin) == (kind, origin) for key, one in list(self.found.items()))
+        return alike < MAX_NOTED
 
 
 class ReadWatch:
@@ -142,8 +158,15 @@ class ReadWatch:
             self._heard["variable"](name, is_listed)
 
     def _on_variable_set(self, name: str) -> None:
-        if name not in self._sent:
-            self._heard["variable set"](name)
+        if name in self._sent:
+            return
+        self._heard["variable set"](name)
+        for user in list(self._caches.values()):
+            earlier = user.found.get((VARIABLE, name))
+            if earlier is not None and not earlier.state and not is_secret(name):
+                # The calls use the program's own default. The client may have set it too, by an import.
+                user.found[VARIABLE, name] = _Found(state_of_variable(name, os.environ.get(name)), PEER)
+                self._tell_all()
 
     def _deserves_look(self, name: str) -> bool:
         if self.is_setting_up:
@@ -161,10 +184,7 @@ class ReadWatch:
 
     def _add(self, kind: str, name: str, found: _Found) -> None:
         for user in self._current_users():
-            alike = sum((key[0], one.origin) == (kind, found.origin) for key, one in list(user.found.items()))
-            earlier = user.found.get((kind, name))
-            is_news = earlier is None or (earlier.origin, found.origin) == (LIBRARY, PEER)
-            if is_news and alike < MAX_NOTED:
+            if user.takes(kind, name, found.origin):
                 user.found[kind, name] = found
                 self._tell_all()
 
@@ -204,13 +224,13 @@ class ReadWatch:
             return False
         return self._uses < MAX_USES and self._deserves_look(path) and bool(self._current_users())
 
-    def use(self, use: PathUse) -> None:
-        """See `Scope.use`."""
+    def use(self, use: PathUse, *, is_word: bool = False) -> None:
+        """See `Scope.use`. With `is_word`, the path is a guess from a command line."""
         with suppress(OSError):
             name, is_users = self._on_client(use.path)
             if not use.is_of_machine and self._counts(use, name):
                 origin = USER if is_users else LIBRARY if use.by_library else PEER
-                self._use(use, name, origin)
+                self._use(use, name, origin, is_word=is_word)
 
     def miss(self, path: str) -> None:
         """See `Scope.miss`. The use has come first."""
@@ -218,7 +238,7 @@ class ReadWatch:
     def name(self, path: str) -> None:
         """See `Scope.name`."""
         if self.may_differ(path, Access.LOOK) and (os.sep in path or "." in path or os.path.isfile(path)):
-            self.use(PathUse(path, Access.LOOK))
+            self.use(PathUse(path, Access.LOOK), is_word=True)
 
     def _counts(self, use: PathUse, name: str) -> bool:
         whole = os.path.abspath(use.path)
@@ -227,14 +247,20 @@ class ReadWatch:
             return False
         is_in_project = not os.path.isabs(name)
         if use.by_library:  # it keeps its downloads in hidden folders
-            return (is_in_project or use.is_given) and "/." not in os.sep + os.path.dirname(name)
+            is_chosen = is_in_project or use.is_given or not os.path.isabs(use.path)
+            return is_chosen and not _IN_HIDDEN_FOLDER.search(name)
         return is_in_project or not is_system_folder(whole)
 
-    def _use(self, use: PathUse, name: str, origin: str) -> None:
+    def _use(self, use: PathUse, name: str, origin: str, *, is_word: bool) -> None:
         self._uses += not self.is_setting_up
         rows = [row for one in list(self._caches.values()) for row in list(one.rows.values())]
         missing = first_missing(use.path)
-        if missing and origin != USER:
+        is_key = is_value_of_secret(use.path)
+        if missing and (is_word or is_key):
+            if origin != USER:
+                folder = os.path.dirname(missing) or os.curdir
+                self._add(FILE, self._on_client(folder)[0], _Found(b"", UNNAMED))
+        elif missing and origin != USER:
             if missing == use.path and is_named_by(rows, use.path):
                 missing = os.path.dirname(missing) or os.curdir
                 self._add(FILE, self._on_client(missing)[0], _Found(b"", origin))
@@ -243,12 +269,18 @@ class ReadWatch:
         elif use.access is Access.LIST:
             if origin != USER and not os.path.isabs(name):  # it lacks the user's files
                 self._add(FILE, name, _Found(b"", origin))
-        elif is_secret(name) or is_named_by(rows, use.path):
+        elif is_key or is_secret(name) or is_named_by(rows, use.path):
             return
         elif missing:
             self._add(FILE, name, _Found(b"", origin, os.path.abspath(use.path)))
-        elif os.path.isfile(use.path) and os.path.getmtime(use.path) < self._began_s:
+        elif self._is_older_file(use.path) and any(
+            one.takes(FILE, name, origin) for one in self._current_users()
+        ):
             self._add(FILE, name, _Found(state_of_file(use.path), origin))
+
+    def _is_older_file(self, path: str) -> bool:
+        """A time in the future comes from another machine's clock, and not from this job."""
+        return os.path.isfile(path) and not self._began_s <= os.path.getmtime(path) <= time.time()
 
     def _on_client(self, path: str) -> tuple[str, bool]:
         """Return what the client calls a path, and whether this process has the client's."""

@@ -22,6 +22,7 @@ __all__ = [
     "FILE",
     "LIBRARY",
     "PEER",
+    "UNNAMED",
     "USER",
     "VARIABLE",
     "WRITTEN",
@@ -38,6 +39,7 @@ FILE = "file"
 USER = "user"  # the worker had the user's own
 PEER = "peer"  # it was not sent, so the peer had its own, or none
 LIBRARY = "library"  # likewise, but only a library has asked
+UNNAMED = "unnamed"  # the peer lacked something in this folder, whose name may be a secret
 WRITTEN = "written"  # calls write this file, so its other notes say nothing
 
 TAG_BYTES = 4
@@ -86,7 +88,9 @@ def reads_in(names: Iterable[str]) -> list[Read]:
 
 def trailer_of(reads: Iterable[Read]) -> bytes:
     """Return what follows the pickle of a result that was computed with these."""
-    tags = [one.tag for one in reads if one.origin == PEER or (one.kind, one.origin) == (FILE, LIBRARY)]
+    tags = [
+        one.tag for one in reads if one.origin in (PEER, UNNAMED) or (one.kind, one.origin) == (FILE, LIBRARY)
+    ]
     del tags[MAX_TAGS:]
     return b"".join([*tags, bytes([len(tags)]), _TAGGED]) if tags else b""
 

@@ -4,6 +4,7 @@ import functools
 import os
 import subprocess
 import sys
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -260,3 +261,69 @@ def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
     assert [has_tag(result, [one.tag]) for one in reads] == [False, True, False, False, True, True]
     assert trailer_of(reads[:1]) == b""
     assert not has_tag(reads[1].tag + b"\x01.", [reads[1].tag])
+
+
+def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
+    def call(row):
+        subprocess.run(["true", "-H", "Bearer " + "ey.hidden".upper(), "prompt.txt"], check=True)
+        return os.path.exists(os.environ["SERVICE_KEY"]), os.path.exists(os.environ["CREDENTIALS"])
+
+    write("prompt.txt", "old"), write("account.json", "old")
+    monkeypatch.setenv("SERVICE_KEY", "sk-HIDDEN")
+    monkeypatch.setenv("CREDENTIALS", "account.json")
+    cached(call)
+    assert noted() == {"prompt.txt"}
+
+
+def test_a_file_with_a_time_in_the_future_is_noted():
+    write("prompt.txt", "old")
+    os.utime("prompt.txt", (time.time() + 3600,) * 2)
+    cached(by_file)
+    assert noted() == {"prompt.txt"}
+
+
+@pytest.mark.parametrize(("path", "count"), [("../labels.csv", 1), ("labels.csv", 1), (".cache/a.csv", 0)])
+def test_a_file_that_a_library_reads_counts_also_above_the_project_but_not_in_a_hidden_folder(
+    path, count, monkeypatch
+):
+    pandas = pytest.importorskip("pandas")
+    Path("notebooks").mkdir()
+    monkeypatch.chdir("notebooks")
+    write(path, "1")
+    cached(lambda row: len(pandas.read_csv(path)))
+    assert len(noted()) == count
+
+
+def test_a_variable_that_a_call_sets_for_itself_is_no_change(monkeypatch):
+    monkeypatch.setenv("MODEL", "")  # so that it is restored
+    monkeypatch.delenv("MODEL")
+
+    def run():
+        return cached(lambda row: os.environ.setdefault("MODEL", "mini")).warnings
+
+    assert run() == run() == []
+    monkeypatch.delenv("MODEL")
+    assert not run()
+    monkeypatch.setenv("MODEL", "large")
+    assert run()
+
+
+def test_only_the_files_that_are_noted_are_digested(monkeypatch):
+    digested = []
+    monkeypatch.setattr(read_watch, "state_of_file", lambda path: digested.append(path) or b"state")
+    for row in range(2 * read_watch.MAX_NOTED):
+        write(f"{row}-large.jpg", "")
+    write("prompt.txt", "")
+    cached(lambda row: (by_file(row), Path(f"{row}-large.jpg").read_text()), range(2 * read_watch.MAX_NOTED))
+    assert len(digested) == read_watch.MAX_NOTED
+
+
+@pytest.mark.parametrize(
+    ("form", "width"), [('{{"key":null,"model":"{}"}}', 0), ('{{"key": "{}"}}', 1 << 16)]
+)
+def test_what_follows_a_key_counts_and_so_do_the_keys_of_a_file_of_data(form, width):
+    states = set()
+    for value in "ab":
+        write("data", form.format(value).ljust(width))
+        states.add(state_of_file("data"))
+    assert len(states) == 2
