@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from mapreduce.engines.engine import ThisMachine
 from mapreduce.engines.kept import accepted_edits as edits
 from mapreduce.engines.kept.accepted_edits import counted
-from mapreduce.engines.kept.changed_reads import Lack, UsersSide
+from mapreduce.engines.kept.changed_reads import ALL_WORK, Lack, UsersSide, lacks_in
 from mapreduce.engines.kept.one_action import RunningAction
 from mapreduce.errors import JobError, RingreduceError
 from mapreduce.plan import DEFAULT_KEEP_IN
@@ -28,7 +28,7 @@ from mapreduce.system.warning_lines import PREFIX
 from mapreduce.tasks.caching import projects
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.notes import FINISHED, OPENED_BY, STORED_BY, USED_BY, note
-from mapreduce.tasks.caching.reads import VARIABLE
+from mapreduce.tasks.caching.reads import reads_in
 from mapreduce.tasks.caching.result_store import Caches, Summary
 from mapreduce.tasks.noticing import differences
 from mapreduce.tasks.noticing.notices import Notice
@@ -47,7 +47,7 @@ class Occasion:
 
     Attributes:
         side_files: It has the digest of each, by name.
-        work: It is a digest of the job's inputs.
+        work: It is a digest of the job's inputs and `limit`.
         limit: Only so many rows are wanted; it is 0 for `show` and `take`, and None for a full run.
     """
 
@@ -61,9 +61,14 @@ class Occasion:
     limit: int | None
 
     @property
+    def is_large(self) -> bool:
+        """Whether the run could cost much."""
+        return self.limit is None or self.limit > MANY_RESULTS
+
+    @property
     def may_wait(self) -> bool:
         """Whether somebody may be watching a run that could cost much."""
-        return (self.limit is None or self.limit > MANY_RESULTS) and _is_interactive()
+        return self.is_large and _is_interactive()
 
 
 class CacheUse:
@@ -84,7 +89,7 @@ class CacheUse:
         self._occasion = occasion
         self._used = edits.used_versions(cached, summary)
         self._project = "" if occasion.is_local else projects.this_project()
-        self._sent, self._unsent = occasion.users_side.lacks(self._used)
+        self._sent, self._unsent = occasion.users_side.lacks(self._used, occasion.work)
         self._unused = edits.unused_results(cached, summary, time.time_ns())
         self.rows_before = edits.usable_rows(cached, summary)
         self.others = projects.others_of(self._used, self._project) if self._project else []
@@ -129,15 +134,15 @@ class CacheUse:
         self._note_project()
         if unsent := _pending(self._unsent):  # no worker would notice, since no call is made
             differences.tell(self._occasion.users_side.notice_of(lack).line() for lack in unsent)
-        return is_costly or (_rows_of(_pending(self._sent)) > MANY_RESULTS and self._occasion.may_wait)
+        return is_costly or (self._rows_of(_pending(self._sent)) > MANY_RESULTS and self._occasion.may_wait)
 
-    def note_success(self) -> None:
-        """Note what a finished job makes needless to say again."""
-        if self._occasion.limit is not None:
-            return
-        for lack in _pending(self._sent):
-            self._add_notes(lack.version, [lack.mended_note])
-        if self._unused.rows > MANY_RESULTS and not self._has_finished():
+    def note_success(self, rows: int) -> None:
+        """Note what a finished job with so many rows makes needless to say again."""
+        lacks = _pending(self._sent)
+        work = ALL_WORK if rows >= self._rows_of(lacks) else self._occasion.work
+        for lack in lacks:
+            self._add_notes(lack.version, [lack.mended_note(work)])
+        if self._unused.rows > MANY_RESULTS and self._occasion.is_large and not self._has_finished():
             with suppress(RingreduceError):
                 if (own := edits.stored_of(self.cached.version, self._summary_now())) is not None:
                     self._add_notes(own.version, [note(FINISHED, self._occasion.work)])
@@ -147,9 +152,13 @@ class CacheUse:
         summary = self._summary_now()
         if (own := edits.stored_of(self.cached.version, summary)) is None:
             return
-        new_rows = edits.usable_rows(self.cached, summary) - self.rows_before
+        rows = edits.usable_rows(self.cached, summary)
+        new_rows = rows - self.rows_before
+        # An earlier run has had these too, but did not fail. Its results have the same tags.
+        uncounted = {read for one in self._used for read in reads_in(one.ingredients)}
+        uncounted -= {lack.read for one in self._used for lack in lacks_in(one)}
         lacks = self._occasion.users_side.lacks_behind(
-            failures, own, new_rows or own.rows, self.cached.began_ns
+            failures, own, lambda read: rows if read in uncounted else new_rows or rows, self.cached.began_ns
         )
         known = {lack.read for lack in _pending(self._unsent)}
         if notes := [lack.note for lack in lacks if new_rows or lack.read not in known]:
@@ -180,9 +189,8 @@ class CacheUse:
     def _computed_again(self) -> str:
         if not (lacks := _pending(self._sent)):
             return ""
-        names = (lack.subject if lack.read.kind == VARIABLE else lack.read.name for lack in lacks)
-        lacked = ", ".join(f"`{name}`" for name in sorted(set(names)))
-        results = counted(_rows_of(lacks), "result")
+        lacked = ", ".join(f"`{name}`" for name in sorted({lack.name for lack in lacks}))
+        results = counted(self._rows_of(lacks), "result")
         return f"computes up to {results} again, for which workers lacked your {lacked}"
 
     def _first_use_of_others(self) -> str:
@@ -223,6 +231,11 @@ class CacheUse:
 
     # -- what the cache remembers ------------------------------------------------------------------------
 
+    def _rows_of(self, lacks: Iterable[Lack]) -> int:
+        """One run may have lacked several things, and then the largest count holds."""
+        by_run = {lack.began_ns: lack.rows for lack in sorted(lacks, key=lambda lack: lack.rows)}
+        return min(sum(by_run.values()), self.rows_before)
+
     def _has_finished(self) -> bool:
         return any(note(FINISHED, self._occasion.work) in one.ingredients for one in self._used)
 
@@ -252,11 +265,6 @@ def count_down(tell: Callable[[str], object]) -> None:
 
 def _pending(lacks: Iterable[Lack]) -> list[Lack]:
     return [lack for lack in lacks if not lack.is_mended]
-
-
-def _rows_of(lacks: Iterable[Lack]) -> int:
-    """One run may have lacked several things."""
-    return sum({lack.began_ns: lack.rows for lack in lacks}.values())
 
 
 def _is_interactive() -> bool:

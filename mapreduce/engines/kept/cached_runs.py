@@ -56,8 +56,9 @@ def run_with_caches(engine: Engine, job: Job, inputs: Sequence[str], options: Ru
         job = caches.opened_for(job, options)
         if not engine.is_local:
             options.pop("keep_in", None)  # it has only named this machine's caches
-        with caches.naming_safe_results(), caches.noting_end():
+        with caches.naming_safe_results(), caches.noting_failures():
             result = engine.run(job, inputs, options)
+        caches.note_success(result.counters)
         caches.tell_rows(result.counters, has_kept_tasks=bool(job.keeps or options.get("keep")))
     return result
 
@@ -143,22 +144,23 @@ class JobCaches:
 
     def _uses_of(self, job: Job, options: RunOptions) -> dict[str, CacheUse]:
         action = running_action()
+        limit = (_limit_of(job, options) or None) if action.limit is None else action.limit
         occasion = Occasion(
             self._caches,
             self._is_local,
             options.get("keep_in") or DEFAULT_KEEP_IN,
             UsersSide(variables_of(options.get("env") or {}), is_local=self._is_local),
             _side_files(job),
-            blake2b(ascii(_sources_of(job, ())).encode(), digest_size=8).hexdigest(),
+            blake2b(ascii((_sources_of(job, ()), limit)).encode(), digest_size=8).hexdigest(),
             action,
-            (_limit_of(job, options) or None) if action.limit is None else action.limit,
+            limit,
         )
         first = {cached.name: cached for cached in reversed(_caches_of(job))}
         return {name: CacheUse(first[name], self._summary(name), occasion) for name in reversed(first)}
 
     @contextmanager
-    def noting_end(self) -> Iterator[None]:
-        """Let the caches remember how the job of the block has ended."""
+    def noting_failures(self) -> Iterator[None]:
+        """Let the caches remember what the workers of the block's job have lacked, if it fails for that."""
         with collecting_failures() as failures:
             try:
                 yield
@@ -168,8 +170,12 @@ class JobCaches:
                         use.note_failures(failures)
                     except RingreduceError as error:  # the change then gets only its warning
                         self._warn(use.cached, f"could not note what workers have lacked: {error}")
+
+    def note_success(self, counters: Mapping[str, int]) -> None:
+        """Let the caches remember that the job has finished."""
         for use in self._uses.values():
-            use.note_success()
+            names = use.cached.computed_counter, use.cached.reused_counter
+            use.note_success(sum(counters.get(name, 0) for name in names))
 
     @contextmanager
     def naming_safe_results(self) -> Iterator[None]:

@@ -13,6 +13,9 @@ none or their own, without a failure  the user's differs                        
 the same, but only a library asked    the user's differs, and is sent             a warning
 ====================================  ==========================================  ==========================
 
+A run that sends what was lacking *mends* that for its own input, and for all inputs if it has as many rows as
+were affected. A trial on a few rows thus leaves the others under these rules.
+
 Only the client knows that a run has failed, so it notes that afterwards. If it dies first, the change gets
 its warning. A file that is missing here proves nothing: the script may have been started elsewhere.
 
@@ -22,7 +25,7 @@ Shell: looks at this machine's variables and files.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cache
 from typing import NamedTuple
 
@@ -34,6 +37,7 @@ from mapreduce.tasks.caching.read_states import state_of_file, state_of_variable
 from mapreduce.tasks.caching.reads import (
     FILE,
     PEER,
+    UNNAMED,
     USER,
     VARIABLE,
     Read,
@@ -43,7 +47,9 @@ from mapreduce.tasks.caching.result_entries import Stored
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.noticing.notices import Notice
 
-__all__ = ["Lack", "UsersSide", "lacks_in"]
+__all__ = ["ALL_WORK", "Lack", "UsersSide", "lacks_in"]
+
+ALL_WORK = ""
 
 
 class Lack(NamedTuple):
@@ -52,8 +58,8 @@ class Lack(NamedTuple):
     Attributes:
         read: This is the workers' note. For a file it may name a folder of `subject`.
         subject, host: The failure has named these.
-        rows: The run has stored at most so many results.
-        is_mended: A whole run has had it since.
+        rows: At most so many results have it, beside those of earlier failures.
+        is_mended: Since then, a run has mended it for today's input.
     """
 
     version: bytes
@@ -70,16 +76,22 @@ class Lack(NamedTuple):
         return note(FAILED, *self.read, self.subject, self.host, str(self.rows), str(self.began_ns))
 
     @property
-    def mended_note(self) -> str:
-        """The note that ends its announcements."""
-        return note(MENDED, self.subject, str(self.began_ns))
+    def name(self) -> str:
+        """What the user knows it as."""
+        return self.subject if self.read.origin == UNNAMED or self.read.name == os.curdir else self.read.name
+
+    def mended_note(self, work: str) -> str:
+        """Return the note that ends its announcements for the input with this digest, or `ALL_WORK`."""
+        return note(MENDED, self.subject, str(self.began_ns), work)
 
 
-def lacks_in(stored: Stored) -> Iterator[Lack]:
-    """Yield those that a version has noted."""
+def lacks_in(stored: Stored, work: str = ALL_WORK) -> Iterator[Lack]:
+    """Yield those that a version has noted. `work` is the digest of today's input."""
     for *read, subject, host, rows, began_ns in noted(stored.ingredients, FAILED):
         lack = Lack(stored.version, Read(*read), subject, host, int(rows), int(began_ns))
-        yield lack._replace(is_mended=lack.mended_note in stored.ingredients)
+        yield lack._replace(
+            is_mended=any(lack.mended_note(one) in stored.ingredients for one in (work, ALL_WORK))
+        )
 
 
 class UsersSide:
@@ -109,10 +121,13 @@ class UsersSide:
                     changed[read[:2]] = self._digest(read, version)
         return changed
 
-    def lacks(self, used: Iterable[Stored]) -> tuple[list[Lack], list[Lack]]:
+    def lacks(self, used: Iterable[Stored], work: str) -> tuple[list[Lack], list[Lack]]:
         """Return the lacks that this machine can remove: those that the job sends, and the others."""
         lacks = [
-            lack for stored in used for lack in lacks_in(stored) if self._differs(lack.read, lack.version)
+            lack
+            for stored in used
+            for lack in lacks_in(stored, work)
+            if self._differs(lack.read, lack.version)
         ]
         sent = [lack for lack in lacks if self._is_given(lack.read.kind, lack.subject)]
         return sent, [lack for lack in lacks if lack not in sent]
@@ -124,9 +139,9 @@ class UsersSide:
         return Notice(notices.READ, os.path.relpath(self._location(lack.subject)), "", lack.host)
 
     def lacks_behind(
-        self, failures: Sequence[Notice], stored: Stored, rows: int, began_ns: int
+        self, failures: Sequence[Notice], stored: Stored, rows_of: Callable[[Read], int], began_ns: int
     ) -> list[Lack]:
-        """Return the lacks of a version for which a run has failed."""
+        """Return the lacks of a version for which a run has failed. `rows_of` gives `Lack.rows`."""
         lacks = []
         for read in reads_in(stored.ingredients):
             failure = next((one for one in failures if self._is_cause(read, one)), None)
@@ -134,7 +149,7 @@ class UsersSide:
                 subject = failure.subject
                 if read.kind == FILE and not os.path.isabs(subject):
                     subject = os.path.relpath(subject, self._project)
-                lacks.append(Lack(stored.version, read, subject, failure.host, rows, began_ns))
+                lacks.append(Lack(stored.version, read, subject, failure.host, rows_of(read), began_ns))
         return lacks
 
     def _is_cause(self, read: Read, failure: Notice) -> bool:
@@ -143,6 +158,8 @@ class UsersSide:
         return read.kind == FILE and is_below(os.path.abspath(failure.subject), self._location(read.name))
 
     def _is_comparable(self, read: Read) -> bool:
+        if read.origin == UNNAMED:
+            return False
         if not self._state(read.kind, read.name):
             return (read.kind, read.origin) == (VARIABLE, USER)
         if read.origin == USER or self._is_given(read.kind, read.name):

@@ -49,7 +49,7 @@ TYPE = "type"  # a column, and the type of one of its values
 # Those that clients store.
 FAILED = "failed"  # a `changed_reads.Lack`
 FINISHED = "finished"  # the digest of an input for which a run has ended, beside unused results
-MENDED = "mended"  # the subject and the time of a `FAILED` note
+MENDED = "mended"  # the subject and the time of a `FAILED` note, and an input as in `FINISHED`, or ""
 OPENED_BY = "opened by"  # a project that has used the cache, but not this version
 USED_BY = "used by"  # a project that has used the version's results
 

@@ -1,6 +1,7 @@
 """Results for which workers lacked something, on an engine that stands for a peer."""
 
 import os
+import subprocess
 from contextlib import chdir
 from pathlib import Path
 from unittest import mock
@@ -184,3 +185,54 @@ def test_many_such_results_get_the_countdown(rows, counts_down, monkeypatch):
     assert (
         any("the calls begin in 15 s" in line for line in Run(ask, range(rows), **SENT).lines) is counts_down
     )
+
+
+def test_the_announcement_counts_the_results_of_an_earlier_run_with_the_same_lack():
+    Run(ask, range(5))  # it has ended before its workers could report
+    assert lacking(range(6)).calls == [5]
+    mended = Run(ask, range(6), **SENT)
+    assert (len(mended.calls), "computes up to 6 results again" in mended.warnings[0]) == (6, True)
+
+
+def test_the_announcement_adds_up_the_runs_that_have_failed():
+    Run(ask, range(5), **SENT), lacking(range(7)), lacking(range(8))
+    assert "computes up to 3 results again" in Run(ask, range(8), **SENT).warnings[0]
+
+
+def test_a_run_on_a_few_rows_ends_neither_the_failure_nor_the_announcement_for_the_others():
+    lacking(range(4))
+    assert [len(Run(ask, [0], **SENT).warnings) for _ in "12"] == [1, 0]
+    assert Run(ask, range(4)).has_failed
+    mended = Run(ask, range(4), **SENT)
+    assert (mended.calls, len(mended.warnings)) == ([1, 2, 3], 1)
+    assert not Run(ask, [9], **SENT).warnings
+
+
+def test_a_limited_run_announces_its_calls_only_once():
+    lacking(range(4))
+    assert [len(Run(ask, range(4), limit=2, **SENT).warnings) for _ in "12"] == [1, 0]
+
+
+def test_a_default_that_equals_the_users_value_costs_no_call():
+    def call(row):
+        pay(row)
+        return os.environ.setdefault("MODEL", "large")
+
+    Run(call, [0], notice=Notice(notices.VARIABLE, "MODEL", "", "m2"))
+    again = Run(call, [0], **SENT)
+    assert (again.calls, again.warnings) == ([], [])
+
+
+def run_program(row):
+    pay(row)
+    subprocess.run(["true", "Bearer " + "ey.hidden".upper(), "data/prompt.txt"], check=True)
+
+
+@pytest.mark.parametrize("notice", [None, Notice(notices.READ, "data/prompt.txt", "@1", "m2")])
+def test_a_command_line_is_not_stored_and_costs_a_call_only_if_the_run_has_failed_for_it(notice):
+    Path("data/prompt.txt").touch()
+    Run(run_program, [0], notice=notice)
+    assert "HIDDEN" not in str(LocalCaches("../ring").settle("c"))
+    mended = Run(run_program, [0], share=["."])
+    assert len(mended.calls) == len(mended.warnings) == bool(notice)
+    assert all(line.endswith("lacked your `data/prompt.txt`") for line in mended.warnings)

@@ -139,3 +139,11 @@ def test_an_interrupted_countdown_has_made_no_call(monkeypatch):
 def test_a_notebook_counts_down_and_a_script_without_a_terminal_does_not(is_notebook, monkeypatch):
     monkeypatch.setitem(sys.modules, "IPython", SimpleNamespace(get_ipython=lambda: is_notebook or None))
     assert cache_use._is_interactive() is is_notebook
+
+
+@pytest.mark.usefixtures("_terminal")
+def test_a_large_limit_counts_down_once_and_does_not_spare_the_full_run_its_countdown():
+    label(MANY + 9)
+    limited = partial(label, MANY + 9, "b", act=lambda rows: rows.limit(MANY).count())
+    assert [waited_s(limited()) for _ in "12"] == [15, 0]
+    assert waited_s(label(MANY + 9, "b")) == 15
