@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import json
 import os
+import posix
 import sqlite3
 import threading
 import time
@@ -245,7 +246,7 @@ class Store:
         # Some network file systems report no size at all.
         if disk.f_blocks and free_bytes < MIN_FREE_BYTES + needed_bytes:
             raise self._full(f"its disk has only {size_text(free_bytes)} free")
-        if os.access(self._full_mark, os.F_OK):
+        if posix.access(self._full_mark, os.F_OK):  # `os.access` tells `read_watch`, which costs time
             raise self._full(bytes_in(self._full_mark).decode(errors="replace") or "the ring is full")
 
     def add(

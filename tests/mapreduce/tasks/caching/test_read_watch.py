@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.caching import read_states, read_watch
+from mapreduce.tasks.caching import read_states, read_watch, result_store
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.named_by_rows import is_named_by
 from mapreduce.tasks.caching.read_states import is_secret, state_of_file, state_of_variable
@@ -327,3 +327,11 @@ def test_what_follows_a_key_counts_and_so_do_the_keys_of_a_file_of_data(form, wi
         write("data", form.format(value).ljust(width))
         states.add(state_of_file("data"))
     assert len(states) == 2
+
+
+def test_the_store_gives_the_watch_no_work_for_each_row(monkeypatch):
+    asked = []
+    monkeypatch.setattr(read_watch.ReadWatch, "may_differ", lambda _, path, __: asked.append(path))
+    monkeypatch.setattr(result_store, "LIST_EVERY_S", 3600)
+    cached(abs, range(200))
+    assert len(asked) < 100
