@@ -208,7 +208,7 @@ class ReadWatch:
             for user in self._current_users():
                 user.found.pop((VARIABLE, subject), None)
             return
-        is_users = kind != notices.DEFAULT and (not self._is_on_peer or subject in self._sent)
+        is_users = not self._observer.has_set(subject) and (not self._is_on_peer or subject in self._sent)
         if _OF_MACHINE.search(subject) or (is_users and is_secret(subject)):
             return
         origin = USER if is_users else LIBRARY if kind == notices.LIBRARY_VARIABLE else PEER
