@@ -12,6 +12,7 @@ from click.testing import CliRunner
 from mapreduce.engines.kept.cached_runs import run_with_caches
 from mapreduce.plan import LAUNCH_VARIABLE, PROJECT_VARIABLE
 from mapreduce.system import difference_rule
+from mapreduce.tasks.caching import projects
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from p2p.cli.jobs import removing
 from p2p.cli.kept import command
@@ -126,3 +127,19 @@ def test_show_prints_each_version_with_its_count_project_and_a_few_results():
     assert " in ring: 5 results, " in lines[2]
     assert lines[2].endswith(f"stored by {os.path.abspath('first')}")
     assert "there is no cache 'd'" in kept("third", "--show", "d").output
+
+
+def test_a_fetched_copy_of_another_projects_results_is_removed_from_this_machine(monkeypatch):
+    run("first"), run("second")
+    [ring] = command._places()
+    monkeypatch.setattr(command, "_places", lambda *_, **__: [ring._replace(client=None)])
+    assert (kept("second", "--remove", "c").exit_code, stored()) == (0, [])
+
+
+def test_a_copied_version_becomes_the_copiers_unless_another_project_has_stored_it():
+    run("first", str, 2), without_project(abs)
+    ring = LocalCaches("ring")
+    with chdir("second"):
+        command._note_copier(ring, "c", ring.settle("c").versions)
+    owners = [projects.others_of([one], "") for one in ring.settle("c").versions]
+    assert sorted(owners) == [[os.path.abspath("first")], [os.path.abspath("second")]]

@@ -22,12 +22,15 @@ from mapreduce.tasks.noticing import differences, notices
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.this_machine import value_mark
 from tests.mapreduce.interfaces.datasets.test_cached_stages import Elsewhere
+from tests.mapreduce.tasks.caching.test_read_watch import in_library
 
 CALLS = []
 
 
 class Peer(Elsewhere):
     """It has a folder and a variable of its own, and reports `notice` if it makes a call."""
+
+    lacked = ("MODEL",)
 
     def __init__(self, model, notice, is_shared):
         self._model, self._notice, self._is_shared = model, notice, is_shared
@@ -44,7 +47,8 @@ class Peer(Elsewhere):
             environment=Environment((*sent.items(),), is_elsewhere=True),
         )
         with mock.patch.dict(os.environ), chdir("." if self._is_shared else "../peer"):
-            os.environ.pop("MODEL", None)
+            for name in self.lacked:
+                os.environ.pop(name, None)
             os.environ.update({"MODEL": self._model} if self._model else {})
             read_watch.watch_job(code)
             try:
@@ -236,3 +240,63 @@ def test_a_command_line_is_not_stored_and_costs_a_call_only_if_the_run_has_faile
     mended = Run(run_program, [0], share=["."])
     assert len(mended.calls) == len(mended.warnings) == bool(notice)
     assert all(line.endswith("lacked your `data/prompt.txt`") for line in mended.warnings)
+
+
+def by_name(row):
+    pay(row)
+    if row == "skipped":
+        rr.task.report_skipped("quota")
+    return os.getenv(row.partition(" ")[0])
+
+
+def test_a_sent_variable_is_the_users_so_its_removal_gets_a_warning(monkeypatch):
+    Run(ask, [0], **SENT)
+    monkeypatch.delenv("MODEL")
+    assert "another value of the variable `MODEL`" in Run(ask, [0]).warnings[0]
+
+
+def test_results_without_a_key_are_computed_again():
+    key = {"env": {"SERVICE_KEY": "1"}}
+    with mock.patch.dict(os.environ, key["env"]), mock.patch.object(Peer, "lacked", ("SERVICE_KEY",)):
+        assert Run(
+            by_name, ["SERVICE_KEY"], notice=Notice(notices.VARIABLE, "SERVICE_KEY", "", "m2")
+        ).has_failed
+        assert Run(by_name, ["SERVICE_KEY"], **key).calls
+
+
+def test_a_failure_for_one_variable_leaves_the_results_that_lacked_another(monkeypatch):
+    monkeypatch.setenv("OTHER", "1")
+    monkeypatch.setattr(Peer, "lacked", ("MODEL", "OTHER"))
+    Run(by_name, ["OTHER"])
+    Run(by_name, ["MODEL"], notice=Notice(notices.VARIABLE, "MODEL", "", "m2"))
+    assert Run(by_name, ["OTHER", "MODEL"], env={"MODEL": "large", "OTHER": "1"}).calls == ["MODEL"]
+
+
+def test_a_failure_does_not_hide_that_earlier_results_had_another_value():
+    Run(ask, [0], env={"MODEL": "earlier"}), lacking([1])
+    mended = Run(ask, [0, 1], **SENT)
+    assert (mended.calls, "another value of the variable `MODEL`" in mended.warnings[1]) == ([1], True)
+
+
+def test_a_repeated_failure_without_new_results_is_counted_once():
+    notice = Notice(notices.VARIABLE, "MODEL", "", "m2")
+    Run(by_name, ["MODEL 0", "MODEL 1"], **SENT)
+    for row in ("MODEL 2", "skipped"):
+        Run(by_name, [row], notice=notice)
+    assert "computes up to 1 result again" in Run(by_name, ["MODEL 2"], **SENT).warnings[0]
+
+
+def test_what_only_a_library_has_sought_costs_no_call_and_warns_only_once_it_is_sent():
+    probe = in_library("os.getenv('MODEL')")
+    runs = [Run(lambda row: (pay(row), probe()), [0], **options) for options in ({}, {}, SENT)]
+    assert [(len(run.calls), len(run.warnings)) for run in runs] == [(1, 0), (0, 0), (0, 1)]
+
+
+def test_the_results_of_a_folder_that_was_listed_without_the_users_files_are_computed_again():
+    def count(row):
+        pay(row)
+        return len(os.listdir("data"))
+
+    Path("data/a.txt").touch(), Path("../peer/data").mkdir()
+    assert Run(count, [0], notice=Notice(notices.READ, "data/a.txt", "@1", "m2")).has_failed
+    assert Run(count, [0], share=["data"]).calls == [0]

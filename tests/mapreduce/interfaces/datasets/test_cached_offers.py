@@ -10,7 +10,11 @@ from types import SimpleNamespace
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.kept import cache_use
+from mapreduce.engines.kept import accepted_edits, cache_use
+from mapreduce.engines.kept.one_action import one_action
+from mapreduce.tasks.caching.cached import Cached
+from mapreduce.tasks.caching.notes import TRIAL, note
+from mapreduce.tasks.caching.result_entries import Stored, Summary
 from tests.mapreduce.interfaces.datasets.test_cached_edits import Run, classify, label, offered
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, numbers, paid
 
@@ -147,3 +151,16 @@ def test_a_large_limit_counts_down_once_and_does_not_spare_the_full_run_its_coun
     limited = partial(label, MANY + 9, "b", act=lambda rows: rows.limit(MANY).count())
     assert [waited_s(limited()) for _ in "12"] == [15, 0]
     assert waited_s(label(MANY + 9, "b")) == 15
+
+
+def test_the_jobs_of_one_action_warn_once():
+    label(3)
+    with one_action():
+        assert [len(label(0, "b").warnings) for _ in "12"] == [1, 0]
+
+
+def test_a_look_does_not_turn_a_version_of_an_earlier_release_into_a_trial():
+    summary = Summary((Stored(b"v" * 16, {}, 5, 1),), 0)
+    for version, is_trial in ((b"v" * 16, False), (b"w" * 16, True)):
+        cached = accepted_edits.decided(Cached("c", version=version), summary, {}, 0, is_trial=True)
+        assert (note(TRIAL) in cached.notes) is is_trial

@@ -1,9 +1,11 @@
 """A change of what cached calls have read gets a warning, and costs no call."""
 
 import functools
+import importlib
 import os
 import subprocess
 import sys
+import sysconfig
 import time
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,7 +13,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.caching import read_states, read_watch, result_store
+from mapreduce.tasks.caching import cached_calls, read_states, read_watch, result_store
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.named_by_rows import is_named_by
 from mapreduce.tasks.caching.read_states import is_secret, state_of_file, state_of_variable
@@ -335,3 +337,49 @@ def test_the_store_gives_the_watch_no_work_for_each_row(monkeypatch):
     monkeypatch.setattr(result_store, "LIST_EVERY_S", 3600)
     cached(abs, range(200))
     assert len(asked) < 100
+
+
+def in_library(expression):
+    """Return a function that seems to be an installed package's."""
+    file = os.path.join(sysconfig.get_path("purelib"), "some_library.py")
+    return eval(compile(f"lambda: {expression}", file, "eval"), {"os": os, "__name__": "some_library"})
+
+
+def test_each_cache_of_a_job_notes_a_variable_that_both_read():
+    Run(lambda: rr.items([1]).map(Built, cache="first").map(lambda *row: by_variable(row), cache="c"))
+    assert noted() == {"MODEL"}
+
+
+def test_a_variable_that_a_library_fills_in_is_left_to_its_file(monkeypatch):
+    monkeypatch.setenv("FILLED", "")  # so that it is restored
+    monkeypatch.delenv("FILLED")
+    load = in_library("[os.getenv('ASKED'), os.getenv('FILLED') or os.environ.update(FILLED='1')]")
+    cached(lambda row: load(), [1])
+    assert noted() == {"ASKED"}
+
+
+def test_a_variable_that_a_library_has_filled_in_and_reads_again_is_not_the_users(monkeypatch):
+    load = in_library("os.getenv('FILLED') or os.environ.update(FILLED='1')")
+    for _ in "12":
+        monkeypatch.setenv("FILLED", "")  # so that it is restored
+        monkeypatch.delenv("FILLED")
+        assert not cached(lambda row: load()).warnings
+
+
+def test_a_module_that_another_function_imports_counts_but_what_follows_a_call_does_not(monkeypatch):
+    write("late_settings.py", "import os\nos.getenv('IMPORTED')")
+    monkeypatch.syspath_prepend(os.getcwd())
+
+    def parse(row):
+        return importlib.import_module("late_" + "settings".lower()).__name__, os.getenv("AFTER")
+
+    Run(lambda: rr.items([1, 2], per_task=2).map(abs, cache="c").map(parse))
+    sys.modules.pop("late_settings", None)
+    assert noted() == {"IMPORTED"}
+
+
+def test_a_version_with_many_notes_gets_no_more(monkeypatch):
+    monkeypatch.setattr(cached_calls, "MAX_NOTES", 2)
+    for row in (1, 2):
+        cached(lambda row: os.getenv(f"V{row}"), [row])
+    assert noted() == {"V1"}
