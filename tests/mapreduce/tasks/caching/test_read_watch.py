@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
+from mapreduce.packing.user_code.code import Code
 from mapreduce.tasks.caching import cached_calls, read_states, read_watch, result_store
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.named_by_rows import is_named_by
@@ -346,7 +347,11 @@ def in_library(expression):
 
 
 def test_each_cache_of_a_job_notes_a_variable_that_both_read():
-    Run(lambda: rr.items([1]).map(Built, cache="first").map(lambda *row: by_variable(row), cache="c"))
+    read_watch.watch_job(Code(job=b"", has_caches=True))  # as a worker does, for all steps
+    try:
+        Run(lambda: rr.items([1]).map(Built, cache="first").map(lambda *row: by_variable(row), cache="c"))
+    finally:
+        read_watch.watch_job(Code(job=b""))
     assert noted() == {"MODEL"}
 
 
