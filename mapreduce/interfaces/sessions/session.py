@@ -39,6 +39,7 @@ from mapreduce.interfaces.sessions.remedies import has_sampled_reader, respell_r
 from mapreduce.interfaces.sessions.user_errors import advise_option, cause_of, reword
 from mapreduce.job import Job, identity
 from mapreduce.packing.specs.options import checked
+from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.short_tracebacks import shorten_our_errors
 from mapreduce.packing.user_code.state.capture import Capture
 from mapreduce.packing.user_code.state.job_pickles import note_unopened, packed_captures
@@ -233,7 +234,8 @@ class Session:
             reword(error)
             if not self.engine.is_local:
                 is_entered = any(self in sessions for sessions in list(_entered.values()))
-                advise_option(error, self.shared, is_users_session=is_entered)
+                sent = variables_of(options.get("env") or {})
+                advise_option(error, self.shared, is_users_session=is_entered, sent=sent)
             if isinstance(error, InputError):
                 respell_remedies(error, uses_read_csv=has_sampled_reader(job))
             elif isinstance(error, JobDefinitionError) and captures:

@@ -53,12 +53,13 @@ def edits_for_module(unpicklable: Collection[str], copied: Iterable[object]) -> 
     assigned = set().union(*map(_changed_by, moved))
     if not _can_be_imported(assigned, moved, others):
         return ""
-    read = set().union(*map(_names_in, moved)) - assigned
+    loaders = [one for one in others if one.lineno < first and _loads_variables(one)]
+    read = set().union(*map(_names_in, [*loaders, *moved])) - assigned
     if not all(_module_can_have(name, others, first) for name in read):
         return ""
 
     module = _free_module_name()
-    head = [ast.unparse(one) for one in others if read & _changed_by(one)]
+    head = [ast.unparse(one) for one in others if read & _changed_by(one) or one in loaders]
     text = "\n".join([*head, "".join(lines[first - 1 : last]).rstrip()])
     place = f"line {first}" if first == last else f"lines {first} to {last}"
     return (
@@ -88,10 +89,18 @@ def _can_be_imported(names: set[str], moved: list[ast.stmt], others: list[ast.st
 
 def _module_can_have(name: str, others: list[ast.stmt], before: int) -> bool:
     """Whether a name is a builtin, or the new module can repeat all statements that make it."""
-    makers = [one for one in others if name in _changed_by(one)]
+    makers = [one for one in others if name in _changed_by(one) and not _loads_variables(one)]
     if not makers:
         return hasattr(builtins, name) and name not in names_of(MAIN)
     return all(_can_be_repeated(one, before) for one in makers)
+
+
+def _loads_variables(statement: ast.stmt) -> bool:
+    """Whether it calls `load_dotenv`, without which the client would lack its key on a peer."""
+    match statement:
+        case ast.Expr(ast.Call(ast.Name("load_dotenv") | ast.Attribute(attr="load_dotenv"))):
+            return True
+    return False
 
 
 def _free_module_name() -> str:

@@ -8,7 +8,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
@@ -401,6 +401,14 @@ def test_no_module_is_offered_that_would_do_more_or_less_than_the_script(source:
     assert "paste" not in moved(source + HOLDS, run)[1]
 
 
+@pytest.mark.parametrize(
+    "lines", ["from dotenv import load_dotenv\nload_dotenv()", "import dotenv\ndotenv.load_dotenv()"]
+)
+def test_a_clients_module_loads_the_variables_as_the_script_did(lines: str, run: Run, monkeypatch) -> None:
+    monkeypatch.setitem(sys.modules, "dotenv", SimpleNamespace(load_dotenv=dict))
+    assert f"\n{lines}\nclient = Client()\n" in moved(f"{lines}\nclient = Client(){HOLDS}", run)[1]
+
+
 def test_a_refused_client_gets_no_warning_about_edits(run: Run, capfd: pytest.CaptureFixture[str]) -> None:
     function = run("client = (one for one in 'a')\ndef f(row): return next(client)")
     with rr.session(workers=1), pytest.raises(JobDefinitionError, match="build its own"):
@@ -409,8 +417,8 @@ def test_a_refused_client_gets_no_warning_about_edits(run: Run, capfd: pytest.Ca
 
 
 def test_a_rings_error_has_the_line_that_avoids_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def advice(error: Any, *, is_users_session: bool = False) -> str:
-        advise_option(error, None, is_users_session=is_users_session)
+    def advice(error: Any, *, is_users_session: bool = False, sent: Any = ()) -> str:
+        advise_option(error, None, is_users_session=is_users_session, sent=sent)
         return "".join(getattr(error, "__notes__", []))
 
     monkeypatch.chdir(tmp_path)
@@ -421,6 +429,15 @@ def test_a_rings_error_has_the_line_that_avoids_it(tmp_path: Path, monkeypatch: 
     assert "session(share=['a.onnx'])" in advice(TaskFailed("NoSuchFile: Load model a.onnx failed."))
     assert not advice(TaskFailed("NoSuchFile: Load model b.onnx failed."))
     assert not advice(TaskFailed("ValueError: a.onnx is damaged"))
+    Path("data").mkdir()
+    Path("data/1.txt").touch()
+    assert "share=['data']" in advice(TaskFailed("No such file: 'data/1.txt'"))
+    assert "share=['a.onnx']" in advice(JobDefinitionError("not submitted: No such file: a.onnx (on peer 1)"))
+    unset = "Error: set the ITS_KEY environment variable"
+    assert not advice(TaskFailed(unset))
+    monkeypatch.setenv("ITS_KEY", "secret")
+    assert "session(env=['ITS_KEY'])" in advice(TaskFailed(unset))
+    assert not advice(TaskFailed(unset), sent=["ITS_KEY"])
 
 
 def test_a_worker_may_have_another_kind_of_file(run: Run) -> None:
