@@ -110,6 +110,8 @@ class PacedClient(Client):
                     if message.compressed:
                         compressing_s = COMPRESSING_TO_DECOMPRESSING * (time.monotonic() - heard_at)
                         pace.shrank(len(data), len(message.compressed), compressing_s)
+                    elif not flight.mark.is_raw:  # the peer has tried in vain
+                        pace.shrank(len(data), len(data), 0)
                 for number in list(takewhile(arrived.__contains__, waiting)):
                     del waiting[number]
                     write(arrived.pop(number))

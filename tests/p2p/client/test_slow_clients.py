@@ -109,6 +109,15 @@ def test_blocks_and_parts_cross_a_slow_link_once(monkeypatch: pytest.MonkeyPatch
     assert peer.down.carried < 0.6 * len(TEXT)
 
 
+def test_a_client_notices_that_a_part_no_longer_shrinks(monkeypatch: pytest.MonkeyPatch) -> None:
+    client = Linked(monkeypatch, a=Holder(100))
+    shares: list[float] = []
+    monkeypatch.setattr(Pace, "shrank", lambda _pace, plain, wire, _took_s: shares.append(wire / plain))
+    monkeypatch.setitem(globals(), "compress", lambda _data: b"")
+    assert client._read_from("a", "", ROW, len)
+    assert set(shares) == {1}
+
+
 def test_a_spec_crosses_a_slow_link_once(monkeypatch: pytest.MonkeyPatch) -> None:
     peer = Holder(0.5)
     client = Linked(monkeypatch, a=peer)

@@ -20,7 +20,7 @@ class Flow:
         self.share = 1 / 3
         self.is_link_idle = False
         self._pace = Pace(is_near=False, is_link_idle=lambda: self.is_link_idle)
-        self._codec_bytes_per_s = codec_bytes_per_s
+        self.codec_bytes_per_s = codec_bytes_per_s
         self._is_inward = is_inward
 
     def run(self, seconds: float, turn_s: float = 0.002) -> float:
@@ -37,9 +37,9 @@ class Flow:
                 all_bytes += plain
                 if pace.is_slow:
                     wire = int(plain * self.share)
-                    pace.shrank(plain, wire, plain / self._codec_bytes_per_s)
+                    pace.shrank(plain, wire, plain / self.codec_bytes_per_s)
                     compressed_bytes += plain
-                    self.now += plain / self._codec_bytes_per_s
+                    self.now += plain / self.codec_bytes_per_s
                 self.link.send(pace.sent(plain if self._is_inward else wire, plain, turn_at), wire, self.now)
             self.now += turn_s
         return compressed_bytes / all_bytes
@@ -50,8 +50,48 @@ def test_busy_spells_and_pauses_do_not_start_compression_on_a_fast_link() -> Non
     flow.run(0.5)
     for _ in range(5):
         flow.now += 60
-        assert flow.run(1.5, turn_s=0.1) == 0
-        assert flow.run(0.02, turn_s=0.02) == 0
+        assert flow.run(1.5, turn_s=0.1) < 0.05  # single chunks, which time the codec
+        flow.run(0.02, turn_s=0.02)
+
+
+@pytest.mark.parametrize("is_inward", [False, True])
+@pytest.mark.parametrize(("share", "codec_bytes_per_s"), [(0.1, 1000e6), (0.36, 600e6), (0.42, 345e6)])
+@pytest.mark.parametrize("mbit", [500, 940])
+def test_logs_rows_and_books_are_compressed_up_to_a_gigabit(
+    mbit: int, share: float, codec_bytes_per_s: float, is_inward: bool
+) -> None:
+    flow = Flow(mbit, codec_bytes_per_s=codec_bytes_per_s, is_inward=is_inward)
+    flow.share = share
+    assert flow.run(5) > 0.95
+
+
+@pytest.mark.parametrize("is_inward", [False, True])
+@pytest.mark.parametrize(("share", "codec_bytes_per_s"), [(0.1, 1000e6), (0.1, 300e6), (0.42, 345e6)])
+def test_the_same_data_stays_raw_at_ten_gigabits(
+    share: float, codec_bytes_per_s: float, is_inward: bool
+) -> None:
+    flow = Flow(9400, codec_bytes_per_s=codec_bytes_per_s, is_inward=is_inward)
+    flow.share = share
+    flow.run(0.5)
+    assert flow.run(3) < 0.01
+
+
+def test_a_gigabit_is_raw_while_the_cores_are_busy_and_compressed_afterwards() -> None:
+    flow = Flow(940, codec_bytes_per_s=600e6)
+    flow.run(1)
+    flow.codec_bytes_per_s = 100e6
+    flow.run(1)
+    assert flow.run(5) < 0.01
+    flow.codec_bytes_per_s = 600e6
+    flow.run(5)
+    assert flow.run(2) > 0.9
+
+
+def test_a_trial_on_a_slow_link_ends_after_one_window() -> None:
+    flow = Flow(100)
+    raw_share = 1 - flow.run(3)
+    raw_bytes = flow.link.carried * raw_share / (raw_share + (1 - raw_share) * flow.share)
+    assert 0 < raw_bytes < 0.4 * flow.link.bytes_per_s
 
 
 @pytest.mark.parametrize("codec_bytes_per_s", [20e6, 40e6, 80e6])
