@@ -17,6 +17,7 @@ RING = Case("sort", 1, peers=3, slots=16)
 RUN = Run(
     case=RING,
     build="",
+    lines=10**6,
     wall_s=99,
     stages=((1.0,) * 48,),
     extra_attempts=0,
@@ -76,8 +77,10 @@ def test_the_gain_is_a_ratio_of_medians_for_each_speed_and_is_called_calculated(
     one, three = table.cases
     alone = [replace(RUN, case=one, stages=((task_s,) * 48,)) for task_s in (1, 9, 2)]
     ring = replace(with_peer(replace(IDLE, sent_bytes=10**9)), case=three)
-    last = table.show({one: alone, three: [ring]}).partition("Calculated least times")[2]
-    assert last.endswith("| sort | 6.0 | 8.0 | 0.75 | 1.0 | 6.00 |")
+    before, _, last = table.show({one: alone, three: [ring]}).partition("Calculated least times")
+    assert last.endswith("| sort | 6.0 | 80.0 | 0.07 | 8.0 | 0.75 | 1.0 | 6.00 |")
+    # At 1 Gbit/s, 48 further CPU seconds take both sides to 9 s.
+    assert before.endswith("| sort | 1.0 | 1776.0 | 48.0 | 0.0 |\n\n")
 
 
 def test_the_check_calculates_each_time_from_a_run_with_other_cores() -> None:

@@ -1,4 +1,4 @@
-"""Calculate the least time of three standard jobs on one machine of 16 cores, and on three.
+"""Calculate the least time of four jobs on one machine of 16 cores, and on three.
 
 Two cores suffice: the jobs run with all those slots, and their tasks, threads and links are measured.
 `gain` has the least times, `plans` counts what more slots do to a plan, and `check` holds the method
@@ -35,6 +35,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     add("--tables", nargs="+", choices=("gain", "plans", "check"), default=["gain", "plans"])
     add("--jobs", nargs="+", choices=tables.BYTES_AT_SCALE_1, default=list(tables.BYTES_AT_SCALE_1))
     add("--size", type=size, help="of each job's input  [1GB, and 100MB for the check]")
+    add("--rate", type=int, default=tables.MBIT, help="Mbit/s of the links for `gain`; 0: no limit  [200]")
     add("--rounds", type=positive, default=1)
     add("--json", type=Path, help="append each run to this file, and do not repeat those that it has")
     add("--checkout", type=Path, help="measure this checkout of ringreduce instead")
@@ -42,6 +43,8 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     options = parser.parse_args(arguments)
     if options.size and options.size < MIN_SIZE_BYTES:
         parser.error("--size must be at least 1MB")
+    if options.rate < 0:
+        parser.error("--rate must not be negative")
     try:
         options.checkout = checkout_at(options.checkout) if options.checkout else Checkout()
     except ValueError as error:
@@ -51,7 +54,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 def _table(name: str, options: argparse.Namespace) -> tables.Table:
     if name == "gain":
-        return tables.gain(options.jobs, options.size or size("1GB"))
+        return tables.gain(options.jobs, options.size or size("1GB"), options.rate)
     if name == "check":
         return tables.check(options.jobs, options.size or size("100MB"))
     return tables.plans()
@@ -74,8 +77,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
     def add_run(case: Case) -> Run | None:
         if sum(run.case == case for run in runs) >= options.rounds:
             return None
+        inputs = make_inputs(options.cache, ["logsum" if case.job == "parse" else case.job], case.scale)
         try:
-            run = measure(case, options.checkout, make_inputs(options.cache, [case.job], case.scale))
+            run = measure(case, options.checkout, inputs)
         except CommandFailed as error:
             print(error, file=sys.stderr)
             problems.append(f"{case} did not finish")

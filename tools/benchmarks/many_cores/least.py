@@ -18,7 +18,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["Bound", "Case", "Run", "Thread", "Usage", "bound_of", "stage_s", "usable_cores"]
+__all__ = ["Bound", "Case", "Run", "Thread", "Usage", "bound_of", "break_even_s", "stage_s", "usable_cores"]
 
 
 class Case(NamedTuple):
@@ -29,6 +29,7 @@ class Case(NamedTuple):
         peers: 0 for the embedded engine.
         slots: of each machine.
         quota: each machine's share of a core; 0 for no limit.
+        mbit: the speed of each link during the job; 0 for no limit.
     """
 
     job: str
@@ -36,6 +37,7 @@ class Case(NamedTuple):
     peers: int
     slots: int
     quota: float = 0
+    mbit: int = 0
 
     @property
     def machines(self) -> int:
@@ -67,6 +69,7 @@ class Run:
 
     Attributes:
         build: the commit.
+        lines: of the input.
         stages: the CPU seconds of each stage's attempts, in the order of their tasks.
         extra_attempts: those that were divided, lost, cancelled or have failed.
         written_bytes: the outputs of all attempts, without their second copies.
@@ -81,6 +84,7 @@ class Run:
     written_bytes: int
     machines: tuple[Usage, ...]
     answer: tuple[int, float]
+    lines: int = 0
 
     @property
     def tasks(self) -> int:
@@ -139,3 +143,12 @@ def bound_of(run: Run, cores: float) -> Bound:
         machine_s=max(machine.cpu_s for machine in run.machines) / cores,
         link_bytes=max(max(machine.sent_bytes, machine.received_bytes) for machine in run.machines),
     )
+
+
+def break_even_s(one_s: float, ring_s: float, lines: int, cores: int, machines: int) -> float:
+    """Return how much longer each line must take for a ring to draw level with one machine; 0 if it wins.
+
+    That time is spread over all cores, and overlaps with nothing. `cores` are those of each machine.
+    """
+    saved_share = 1 / cores - 1 / (machines * cores)
+    return max(0, ring_s - one_s) / (lines * saved_share)

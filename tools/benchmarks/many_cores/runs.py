@@ -29,6 +29,7 @@ __all__ = ["measure"]
 
 HERE = Path(__file__).parent
 LIMIT_S = 3600.0
+BYTES_PER_MBIT = 125_000
 MEMORY = "1G"  # as in `script`; by default it would shrink with this computer's free memory
 WARM_UP_S = 2.0
 # The timers are measured in the middle of a job whose tasks all sleep.
@@ -59,6 +60,7 @@ def measure(case: Case, checkout: Checkout, inputs: Sequence[Path]) -> Run:
         pids = [peer_pid(server, checkout) for server in (client, *(ring.on_peers if ring else ()))]
         timer_shares = _timer_shares(client, pids, slots)
 
+        made.shape(case.mbit * BYTES_PER_MBIT, [1] * case.peers)
         gauge = _Gauge(made, pids)
         with quotas.enforced():
             _send(client, "figures", case.job, *(("ring:in", "ring:out") if ring else ("in", "out")))
@@ -69,10 +71,12 @@ def measure(case: Case, checkout: Checkout, inputs: Sequence[Path]) -> Run:
             raise CommandFailed(f"the trace of {case.job} lacks attempts")
 
         if ring and found["rows"] is None:
+            made.shape(0, [1] * case.peers)
             ring.command("get", "out/", "-o", "out")
         return Run(
             case=case,
             build=checkout.label,
+            lines=sum(map(_lines, inputs)),
             wall_s=found["wall_s"],
             stages=tuple(tuple(tasks_s) for tasks_s in found["stages"] if tasks_s),
             extra_attempts=found["extra_attempts"],
@@ -82,6 +86,11 @@ def measure(case: Case, checkout: Checkout, inputs: Sequence[Path]) -> Run:
             if found["rows"] is None
             else answer_of_rows(found["rows"]),
         )
+
+
+def _lines(path: Path) -> int:
+    with path.open("rb") as file:
+        return sum(block.count(b"\n") for block in iter(lambda: file.read(1 << 20), b""))
 
 
 def _start_client(made: Machines, checkout: Checkout, ring: Ring | None, slots: int) -> Server:
@@ -161,9 +170,9 @@ def _threads(pid: int) -> dict[int, Thread]:
 
 
 def _written(job: str, folder: Path) -> Answer:
-    if job != "sort":
+    if job not in ("parse", "sort"):
         return answer_of_parts(folder, is_ordered=False)
-    # Both sides write the same bytes, and parsing a gigabyte would take longer than sorting it.
+    # Both sides write the same bytes, and parsing a gigabyte would take longer than the job.
     checksum = 0
     for part in sorted(folder.glob("part-*")):
         checksum = crc32(part.read_bytes(), checksum)

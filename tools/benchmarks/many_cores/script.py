@@ -33,8 +33,12 @@ def figures_of(traces: list[Any]) -> dict[str, Any]:
     }
 
 
+def parse(data: str, out: str) -> None:
+    rr.read(f"{data}/log").map(import_module("programs.functions").request).write_json(out)
+
+
 def main(slots: int) -> None:
-    jobs = import_module("programs.on_ringreduce")
+    jobs = {**vars(import_module("programs.on_ringreduce")), "parse": parse}
     traces: list[Any] = []
     options: dict[str, Any] = {"workers": slots, "memory_bytes": MEMORY_BYTES} if slots else {}
     with rr.session(on_trace=traces.append, **options):
@@ -45,7 +49,7 @@ def main(slots: int) -> None:
                 rr.items(arguments, per_task=1).map(time.sleep).collect()
             else:
                 began = time.monotonic()
-                rows = getattr(jobs, job)(*arguments)
+                rows = jobs[job](*arguments)
                 found = {"wall_s": time.monotonic() - began, "rows": None if rows is None else list(rows)}
                 Path(name).write_text(json.dumps(found | figures_of(traces)))
             print(f"done with {name}", flush=True)

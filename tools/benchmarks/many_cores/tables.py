@@ -7,14 +7,15 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from statistics import median
 from typing import NamedTuple
 
-from tools.benchmarks.many_cores.least import Bound, Case, Run, bound_of, usable_cores
+from tools.benchmarks.many_cores.least import Bound, Case, Run, bound_of, break_even_s, usable_cores
 from tools.benchmarks.standard.results import is_same_answer
 
-__all__ = ["BYTES_AT_SCALE_1", "Table", "check", "differences", "gain", "plans"]
+__all__ = ["BYTES_AT_SCALE_1", "MBIT", "Table", "check", "differences", "gain", "plans"]
 
-BYTES_AT_SCALE_1 = {"wordcount": 38.7e6, "join": 93.7e6, "sort": 100e6}
+BYTES_AT_SCALE_1 = {"parse": 120e6, "wordcount": 38.7e6, "join": 93.7e6, "sort": 100e6}
 PEERS, CORES = 3, 16
-GIGABITS = (1, 10)
+GIGABITS = (0.1, 1, 10)
+MBIT = 200  # so slow that peers compress although all their slots share two cores
 QUOTA = 0.45  # three peers and the laptop fit into two cores
 SMALL_BYTES = 400_000
 
@@ -28,15 +29,16 @@ class Table(NamedTuple):
     show: Callable[[Runs], str]
 
 
-def gain(jobs: Sequence[str], size_bytes: int) -> Table:
-    """The least times on one machine and on three, with their parts."""
-    pairs = [[Case(job, _scale(job, size_bytes), peers, CORES) for peers in (0, PEERS)] for job in jobs]
+def gain(jobs: Sequence[str], size_bytes: int, mbit: int = MBIT) -> Table:
+    """The least times on one machine and on three, their parts, and from when the three win."""
+    ones = [Case(job, _scale(job, size_bytes), 0, CORES) for job in jobs]
+    pairs = [(one, one._replace(peers=PEERS, mbit=mbit)) for one in ones]
     cases = [case for pair in pairs for case in pair]
     speeds = [f"{gigabits} Gbit/s" for gigabits in GIGABITS]
 
     def show(runs: Runs) -> str:
         measured = [["job", "machines", "runs", "tasks", "extra attempts", "tasks' CPU s", "all CPU s"]]
-        measured[0] += "MB written", "MB on the busiest link", "tasks by stage, first run"
+        measured[0] += "MB written", "MB on the busiest link", "elapsed s", "tasks by stage, first run"
         parts = [["job", "machines", "stages", "busiest thread", "which", "with timers", "busiest machine"]]
         parts[0] += (f"link, {speed}" for speed in speeds)
         for case in cases:
@@ -44,17 +46,22 @@ def gain(jobs: Sequence[str], size_bytes: int) -> Table:
             parts.append([case.job, str(case.machines), *_parts(_median_bound(runs[case], CORES))])
         least = [["job", "one machine, s"]]
         least[0] += (title for speed in speeds for title in (f"three, {speed}", "times as fast"))
+        wins = [["job", "million lines", *speeds]]
         for one, three in pairs:
+            lines = runs[one][0].lines
+            wins.append([one.job, f"{lines / 1e6:.1f}"])
             one_s = _least_s(runs[one], CORES)
             row = [one.job, f"{one_s:.1f}"]
             for gigabits in GIGABITS:
                 three_s = _least_s(runs[three], CORES, gigabits * 1e9)
                 row += f"{three_s:.1f}", f"{one_s / three_s:.2f}"
+                wins[-1].append(f"{1e6 * break_even_s(one_s, three_s, lines, CORES, PEERS):.1f}")
             least.append(row)
         return "\n\n".join(
             [
                 _markdown(f"Measured on {size_bytes / 1e6:g} MB, with {CORES} slots a machine", measured),
                 _markdown(f"Calculated for {CORES} cores a machine: the parts of the bound, in s", parts),
+                _markdown("Calculated further µs for each line, from which three machines win", wins),
                 _markdown("Calculated least times", least),
             ]
         )
@@ -147,6 +154,7 @@ def _measured(runs: Sequence[Run]) -> list[str]:
         f"{median(sum(machine.cpu_s for machine in run.machines) for run in runs):.1f}",
         f"{median(run.written_bytes for run in runs) / 1e6:.0f}",
         f"{median(bound_of(run, CORES).link_bytes for run in runs) / 1e6:.0f}",
+        f"{median(run.wall_s for run in runs):.1f}",
         " ".join(str(len(tasks_s)) for tasks_s in runs[0].stages),
     ]
 
