@@ -27,7 +27,8 @@ A trial stays within the window, so it adds no queue. A round trip of over `LONG
 window of a client that fetches counts plain bytes, so it makes a trial only if its link carries them sooner.
 
 On machines that stay busy, no sample is fast. So the sender also *looks* whether its chunks wait for the link
-at all (`p2p.transport.idle_links`). Nothing is compressed while `IDLE_LOOKS` find the link idle.
+at all (`p2p.transport.idle_links`). While `IDLE_LOOKS` find the link idle, the cores are the limit. Then only
+data that shrinks to `FREE_SHARE` is compressed, as that saves about as much encryption as it costs.
 
 Pure: no clock, socket, file or process.
 """
@@ -53,6 +54,7 @@ FIRST_TRIAL_BYTES: Final = 8 << 20  # a short transfer needs none
 WINDOWS_PER_TRIAL: Final = 64  # so trials take about 3 % of a slow link's time
 LEAST_TRIAL_BYTES: Final = 2 * BURST_BYTES  # a smaller window proves nothing
 LONGEST_TRIAL_S: Final = 0.2  # of a round trip; a slow link's queue is longer (`pace.QUEUE_S`)
+FREE_SHARE: Final = 0.2  # logs shrink further; rows and prose do not
 LOOKS: Final = 12  # the latest ones count
 IDLE_LOOKS: Final = 4  # a limiting link is hardly ever idle, but an idle one may await a delayed ACK
 PROBING_SHARE: Final = 0.005
@@ -101,7 +103,9 @@ class Compression:
     @property
     def pays(self) -> bool:
         """Whether to compress the next chunk."""
-        if self._trial_bytes > 0 or sum(self._idle_looks) >= IDLE_LOOKS:
+        if self._trial_bytes > 0:
+            return False
+        if sum(self._idle_looks) >= IDLE_LOOKS and self._compressed_share > FREE_SHARE:
             return False
         if PROBING_SHARE * self._unseen_s >= self._chunk_s:
             return True

@@ -143,6 +143,15 @@ def test_late_answers_cause_no_compression_while_the_kernel_finds_the_link_idle(
     assert flow.run(5) > 0.95
 
 
+@pytest.mark.parametrize(("share", "is_compressed"), [(0.1, True), (0.42, False)])
+def test_busy_cores_compress_only_what_saves_them_work(share: float, is_compressed: bool) -> None:
+    flow = Flow(940, codec_bytes_per_s=600e6)
+    flow.share = share
+    flow.is_link_idle = True
+    flow.run(1)
+    assert flow.run(5) == pytest.approx(float(is_compressed), abs=0.05)
+
+
 def test_a_link_that_is_idle_between_bursts_stays_compressed() -> None:
     flow = Flow(8)
     flow.is_link_idle = True
