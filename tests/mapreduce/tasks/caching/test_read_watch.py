@@ -1,16 +1,20 @@
 """A change of what cached calls have read gets a warning, and costs no call."""
 
 import functools
+import importlib
 import os
 import subprocess
 import sys
+import sysconfig
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.caching import read_states, read_watch
+from mapreduce.packing.user_code.code import Code
+from mapreduce.tasks.caching import cached_calls, read_states, read_watch, result_store
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.named_by_rows import is_named_by
 from mapreduce.tasks.caching.read_states import is_secret, state_of_file, state_of_variable
@@ -260,3 +264,127 @@ def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
     assert [has_tag(result, [one.tag]) for one in reads] == [False, True, False, False, True, True]
     assert trailer_of(reads[:1]) == b""
     assert not has_tag(reads[1].tag + b"\x01.", [reads[1].tag])
+
+
+def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
+    def call(row):
+        subprocess.run(["true", "-H", "Bearer " + "ey.hidden".upper(), "prompt.txt"], check=True)
+        return os.path.exists(os.environ["SERVICE_KEY"]), os.path.exists(os.environ["CREDENTIALS"])
+
+    write("prompt.txt", "old"), write("account.json", "old")
+    monkeypatch.setenv("SERVICE_KEY", "sk-HIDDEN")
+    monkeypatch.setenv("CREDENTIALS", "account.json")
+    cached(call)
+    assert noted() == {"prompt.txt"}
+
+
+def test_a_file_with_a_time_in_the_future_is_noted():
+    write("prompt.txt", "old")
+    os.utime("prompt.txt", (time.time() + 3600,) * 2)
+    cached(by_file)
+    assert noted() == {"prompt.txt"}
+
+
+@pytest.mark.parametrize(("path", "count"), [("../labels.csv", 1), ("labels.csv", 1), (".cache/a.csv", 0)])
+def test_a_file_that_a_library_reads_counts_also_above_the_project_but_not_in_a_hidden_folder(
+    path, count, monkeypatch
+):
+    pandas = pytest.importorskip("pandas")
+    Path("notebooks").mkdir()
+    monkeypatch.chdir("notebooks")
+    write(path, "1")
+    cached(lambda row: len(pandas.read_csv(path)))
+    assert len(noted()) == count
+
+
+def test_a_variable_that_a_call_sets_for_itself_is_no_change(monkeypatch):
+    monkeypatch.setenv("MODEL", "")  # so that it is restored
+    monkeypatch.delenv("MODEL")
+
+    def run():
+        return cached(lambda row: os.environ.setdefault("MODEL", "mini")).warnings
+
+    assert run() == run() == []
+    monkeypatch.delenv("MODEL")
+    assert not run()
+    monkeypatch.setenv("MODEL", "large")
+    assert run()
+
+
+def test_only_the_files_that_are_noted_are_digested(monkeypatch):
+    digested = []
+    monkeypatch.setattr(read_watch, "state_of_file", lambda path: digested.append(path) or b"state")
+    for row in range(2 * read_watch.MAX_NOTED):
+        write(f"{row}-large.jpg", "")
+    write("prompt.txt", "")
+    cached(lambda row: (by_file(row), Path(f"{row}-large.jpg").read_text()), range(2 * read_watch.MAX_NOTED))
+    assert len(digested) == read_watch.MAX_NOTED
+
+
+@pytest.mark.parametrize(
+    ("form", "width"), [('{{"key":null,"model":"{}"}}', 0), ('{{"key": "{}"}}', 1 << 16)]
+)
+def test_what_follows_a_key_counts_and_so_do_the_keys_of_a_file_of_data(form, width):
+    states = set()
+    for value in "ab":
+        write("data", form.format(value).ljust(width))
+        states.add(state_of_file("data"))
+    assert len(states) == 2
+
+
+def test_the_store_gives_the_watch_no_work_for_each_row(monkeypatch):
+    asked = []
+    monkeypatch.setattr(read_watch.ReadWatch, "may_differ", lambda _, path, __: asked.append(path))
+    monkeypatch.setattr(result_store, "LIST_EVERY_S", 3600)
+    cached(abs, range(200))
+    assert len(asked) < 100
+
+
+def in_library(expression):
+    """Return a function that seems to be an installed package's."""
+    file = os.path.join(sysconfig.get_path("purelib"), "some_library.py")
+    return eval(compile(f"lambda: {expression}", file, "eval"), {"os": os, "__name__": "some_library"})
+
+
+def test_each_cache_of_a_job_notes_a_variable_that_both_read():
+    read_watch.watch_job(Code(job=b"", has_caches=True))  # as a worker does, for all steps
+    try:
+        Run(lambda: rr.items([1]).map(Built, cache="first").map(lambda *row: by_variable(row), cache="c"))
+    finally:
+        read_watch.watch_job(Code(job=b""))
+    assert noted() == {"MODEL"}
+
+
+def test_a_variable_that_a_library_fills_in_is_left_to_its_file(monkeypatch):
+    monkeypatch.setenv("FILLED", "")  # so that it is restored
+    monkeypatch.delenv("FILLED")
+    load = in_library("[os.getenv('ASKED'), os.getenv('FILLED') or os.environ.update(FILLED='1')]")
+    cached(lambda row: load(), [1])
+    assert noted() == {"ASKED"}
+
+
+def test_a_variable_that_a_library_has_filled_in_and_reads_again_is_not_the_users(monkeypatch):
+    load = in_library("os.getenv('FILLED') or os.environ.update(FILLED='1')")
+    for _ in "12":
+        monkeypatch.setenv("FILLED", "")  # so that it is restored
+        monkeypatch.delenv("FILLED")
+        assert not cached(lambda row: load()).warnings
+
+
+def test_a_module_that_another_function_imports_counts_but_what_follows_a_call_does_not(monkeypatch):
+    write("late_settings.py", "import os\nos.getenv('IMPORTED')")
+    monkeypatch.syspath_prepend(os.getcwd())
+
+    def parse(row):
+        return importlib.import_module("late_" + "settings".lower()).__name__, os.getenv("AFTER")
+
+    Run(lambda: rr.items([1, 2], per_task=2).map(abs, cache="c").map(parse))
+    sys.modules.pop("late_settings", None)
+    assert noted() == {"IMPORTED"}
+
+
+def test_a_version_with_many_notes_gets_no_more(monkeypatch):
+    monkeypatch.setattr(cached_calls, "MAX_NOTES", 2)
+    for row in (1, 2):
+        cached(lambda row: os.getenv(f"V{row}"), [row])
+    assert noted() == {"V1"}
