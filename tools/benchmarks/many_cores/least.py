@@ -29,7 +29,7 @@ class Case(NamedTuple):
         peers: 0 for the embedded engine.
         slots: of each machine.
         quota: each machine's share of a core; 0 for no limit.
-        mbit: the speed of each link during the job; 0 for no limit.
+        mbit: the speed of each link; 0 for no limit.
     """
 
     job: str

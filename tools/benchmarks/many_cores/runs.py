@@ -45,6 +45,7 @@ def measure(case: Case, checkout: Checkout, inputs: Sequence[Path]) -> Run:
     with closing(Quotas(case.quota)) as quotas, machines(case.peers, None) as made:
         made.laptop = quotas.add(made.laptop)
         made.peers = [quotas.add(host) for host in made.peers]
+        made.shape(case.mbit * BYTES_PER_MBIT, [1] * case.peers)  # before the peers measure their links
         home = made.laptop.disk
         place(inputs, home / "in")
         read_through(list(inputs))
@@ -60,7 +61,6 @@ def measure(case: Case, checkout: Checkout, inputs: Sequence[Path]) -> Run:
         pids = [peer_pid(server, checkout) for server in (client, *(ring.on_peers if ring else ()))]
         timer_shares = _timer_shares(client, pids, slots)
 
-        made.shape(case.mbit * BYTES_PER_MBIT, [1] * case.peers)
         gauge = _Gauge(made, pids)
         with quotas.enforced():
             _send(client, "figures", case.job, *(("ring:in", "ring:out") if ring else ("in", "out")))
