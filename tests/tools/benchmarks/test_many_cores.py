@@ -74,11 +74,14 @@ def test_a_link_counts_in_its_busier_direction(sent_mb: int, received_mb: int) -
 
 def test_the_gain_is_a_ratio_of_medians_for_each_speed_and_is_called_calculated() -> None:
     table = tables.gain(["sort"], 10**9)
-    one, three = table.cases
+    one, three, unshaped = table.cases
     alone = [replace(RUN, case=one, stages=((task_s,) * 48,)) for task_s in (1, 9, 2)]
     ring = replace(with_peer(replace(IDLE, sent_bytes=10**9)), case=three)
-    before, _, last = table.show({one: alone, three: [ring]}).partition("Calculated least times")
-    assert last.endswith("| sort | 6.0 | 80.0 | 0.07 | 8.0 | 0.75 | 1.0 | 6.00 |")
+    raw = replace(with_peer(replace(IDLE, sent_bytes=25 * 10**8)), case=unshaped)
+    before, _, last = table.show({one: alone, three: [ring], unshaped: [raw]}).partition(
+        "Calculated least times"
+    )
+    assert last.endswith("| sort | 6.0 | 80.0 | 0.07 | 8.0 | 0.75 | 2.0 | 3.00 |")
     # At 1 Gbit/s, 48 further CPU seconds take both sides to 9 s.
     assert before.endswith("| sort | 1.0 | 1776.0 | 48.0 | 0.0 |\n\n")
 
@@ -113,4 +116,4 @@ def test_a_later_command_runs_only_what_is_missing(tmp_path: Path, monkeypatch: 
     monkeypatch.setattr(command, "why_not", str)
     options = ["--tables=gain", "--jobs=sort", "--size=1MB", f"--cache={tmp_path}", f"--json={tmp_path}/runs"]
     assert [command.main(options) for _ in range(3)] == [1, 0, 0]
-    assert asked == [0, 3, 0]
+    assert asked == [0, 3, 3, 0]

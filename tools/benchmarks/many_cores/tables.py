@@ -32,8 +32,8 @@ class Table(NamedTuple):
 def gain(jobs: Sequence[str], size_bytes: int, mbit: int = MBIT) -> Table:
     """The least times on one machine and on three, their parts, and from when the three win."""
     ones = [Case(job, _scale(job, size_bytes), 0, CORES) for job in jobs]
-    pairs = [(one, one._replace(peers=PEERS, mbit=mbit)) for one in ones]
-    cases = [case for pair in pairs for case in pair]
+    rings = {one: [_ring(one, gigabits, mbit) for gigabits in GIGABITS] for one in ones}
+    cases = list(dict.fromkeys(case for one in ones for case in (one, *rings[one])))
     speeds = [f"{gigabits} Gbit/s" for gigabits in GIGABITS]
 
     def show(runs: Runs) -> str:
@@ -42,17 +42,18 @@ def gain(jobs: Sequence[str], size_bytes: int, mbit: int = MBIT) -> Table:
         parts = [["job", "machines", "stages", "busiest thread", "which", "with timers", "busiest machine"]]
         parts[0] += (f"link, {speed}" for speed in speeds)
         for case in cases:
-            measured.append([case.job, str(case.machines), *_measured(runs[case])])
-            parts.append([case.job, str(case.machines), *_parts(_median_bound(runs[case], CORES))])
+            title = f"{case.machines}, at {case.mbit} Mbit/s" if case.mbit else str(case.machines)
+            measured.append([case.job, title, *_measured(runs[case])])
+            parts.append([case.job, title, *_parts(_median_bound(runs[case], CORES))])
         least = [["job", "one machine, s"]]
         least[0] += (title for speed in speeds for title in (f"three, {speed}", "times as fast"))
         wins = [["job", "million lines", *speeds]]
-        for one, three in pairs:
+        for one in ones:
             lines = runs[one][0].lines
             wins.append([one.job, f"{lines / 1e6:.1f}"])
             one_s = _least_s(runs[one], CORES)
             row = [one.job, f"{one_s:.1f}"]
-            for gigabits in GIGABITS:
+            for gigabits, three in zip(GIGABITS, rings[one], strict=True):
                 three_s = _least_s(runs[three], CORES, gigabits * 1e9)
                 row += f"{three_s:.1f}", f"{one_s / three_s:.2f}"
                 wins[-1].append(f"{1e6 * break_even_s(one_s, three_s, lines, CORES, PEERS):.1f}")
@@ -129,6 +130,11 @@ def differences(runs: Iterable[Run]) -> list[str]:
         if not is_same_answer(run.answer, first.answer):
             found.append(f"the answers of {first.case} and {run.case} differ")
     return found
+
+
+def _ring(one: Case, gigabits: float, mbit: int) -> Case:
+    """Return the run that stands for links of a speed. Peers compress up to a gigabit, and hardly beyond."""
+    return one._replace(peers=PEERS, mbit=mbit if gigabits <= 1 else 0)
 
 
 def _scale(job: str, size_bytes: int) -> float:
