@@ -43,6 +43,7 @@ ENDED_CALLS_COUNTER = "ringreduce: calls ended"
 FAILED_CALLS_COUNTER = "ringreduce: calls failed"
 # A task that gives a failure as a row adds to this one, so that the next run tries again.
 UNKEPT = "ringreduce: not to be reused"
+WEIGHT_PREFIX = "ringreduce: weight of "  # see `weight_counter`; traces leave these out
 SCRIPT_EXIT_COUNTER = "ringreduce: exit code of the script"
 LAUNCH_KEEP = "launch-"  # begins the names under which its actions are kept
 LAUNCH_VARIABLE = "RINGREDUCE_LAUNCHED_AS"
@@ -138,7 +139,7 @@ def most_bytes_of_one(width: int) -> int:
 
 def weight_counter(step: str) -> str:
     """Return the counter in which the map tasks of a join with `Step.may_merge` weigh its tables."""
-    return f"ringreduce: weight of {step:.100}"
+    return f"{WEIGHT_PREFIX}{step:.100}"
 
 
 def reduce_tasks(partitions: int, weight_bytes: int, width: int) -> int:

@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-from mapreduce.plan import CARRIER_STEP
+from mapreduce.plan import CARRIER_STEP, WEIGHT_PREFIX
 from mapreduce.reports.traces.call_paces import call_time_s, peer_calls
 from mapreduce.reports.traces.call_spans import Span, attempt_of, unpack_spans
 from mapreduce.reports.traces.head import HEAD, Head, Parts, unpack_head
@@ -93,7 +93,9 @@ def build_trace(parts: Parts, head: Head | None = None) -> JobTrace:
         attempts=tuple(attempts),
         leaders=tuple(replay.leaders),
         events=tuple(TraceEvent(at_s=e[0], kind=e[1], peer=e[2], text=e[3]) for e in head["events"]),
-        counters={name: int(count) for name, count in head["counters"].items()},
+        counters={
+            name: int(count) for name, count in head["counters"].items() if not name.startswith(WEIGHT_PREFIX)
+        },
         versions=head["versions"],
         traceback=head.get("traceback", ""),
         is_complete=not replay.is_cut and has_all,

@@ -191,7 +191,9 @@ class RowAttempt(Attempt):
     def _mapped_tables(self, file: Split, key: Names = ()) -> Iterator[Any]:
         """Yield the tables that the mapper, if any, makes of one file."""
         tables = self._unweighed_tables(file, key)
-        return tables if self._scale is None or self._has_python_mapper else self._scale.of_tables(tables)
+        if self._scale is None or self._has_python_mapper or not self._runs_side:
+            return tables
+        return self._scale.of_tables(tables)
 
     def _unweighed_tables(self, file: Split, key: Names) -> Iterator[Any]:
         from mapreduce.records.columns.conversion import tables_among, with_constants
@@ -232,6 +234,8 @@ class RowAttempt(Attempt):
             return
         with open(split.path, "rb") as file:
             for codec, payload in read_payloads(file, split.start, split.end - split.start, whole=False):
+                if self._scale is not None:
+                    self._scale.add_block(codec, payload)
                 yield self._batch_of_block(split.name, codec, payload)
 
     def _batch_of_block(self, name: str, codec: int, payload: bytes) -> Batch:

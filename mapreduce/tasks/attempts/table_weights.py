@@ -1,6 +1,6 @@
 """Weighs the rows that a join's map task would have stored as a table; see `rules.join_partitions`.
 
-A row's *weight* is at most its stored bytes, and depends on that row alone. So what is of an unknown type or
+A row's *weight* is at most its stored bytes, and depends on that row alone. So a column of an unknown
 layout weighs nothing.
 """
 
@@ -12,7 +12,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgpack
 
+from mapreduce.errors import BadValue
 from mapreduce.plan import most_bytes_of_one
+from mapreduce.records.shuffle.run_format import ARROW_CODEC, decode_block
+from mapreduce.records.values.columns import mark
 from mapreduce.records.values.keys import Pair
 
 if TYPE_CHECKING:
@@ -27,13 +30,13 @@ class Scale:
     def __init__(self, width: int) -> None:
         self.weight_bytes = 0
         self._most_bytes = most_bytes_of_one(width)
-        self._pack = msgpack.Packer(default=_nothing, unicode_errors="ignore").pack
+        self._pack = msgpack.Packer(default=mark, unicode_errors="ignore").pack
 
     def of_pairs(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
         """Yield the same pairs. Each is weighed before its function may change it."""
         if self.weight_bytes <= self._most_bytes:
             for pair in pairs:
-                with suppress(ValueError, TypeError, OverflowError):  # the shuffle refuses it, or pickles it
+                with suppress(ValueError, TypeError, RecursionError, BadValue):  # the shuffle refuses it
                     self.weight_bytes += len(self._pack(pair[1]))
                 yield pair
                 if self.weight_bytes > self._most_bytes:
@@ -47,9 +50,15 @@ class Scale:
                 self.weight_bytes += sum(map(_weight_of_column, table.columns))
             yield table
 
+    def add_block(self, codec: int, payload: bytes) -> None:
+        """Weigh a block of a table that was stored after all."""
+        if codec == ARROW_CODEC:
+            from mapreduce.records.columns.blocks import table_of_block
 
-def _nothing(_value: object) -> None:
-    return None
+            list(self.of_tables(iter([table_of_block(codec, payload)])))
+        elif self.weight_bytes <= self._most_bytes:
+            keys, _, values = decode_block(codec, payload)
+            list(self.of_pairs(zip(keys, values, strict=True)))
 
 
 def _weight_of_column(column: Any) -> int:
@@ -59,6 +68,11 @@ def _weight_of_column(column: Any) -> int:
 
     values: int = len(column) - column.null_count
     kind = column.type
-    if pa.types.is_string(kind) or pa.types.is_large_string(kind) or pa.types.is_binary(kind):
+    if pa.types.is_struct(kind):
+        return sum(map(_weight_of_column, column.flatten()))
+    if isinstance(kind, pa.ListType | pa.LargeListType | pa.FixedSizeListType) and not pa.types.is_map(kind):
+        return _weight_of_column(pc.list_flatten(column))
+    if kind in (pa.string(), pa.large_string(), pa.binary(), pa.large_binary()):
         return int(pc.sum(pc.binary_length(column), min_count=0).as_py()) + 4 * values
-    return int(values * (kind.bit_width // 8)) if pa.types.is_primitive(kind) and values else 0
+    has_fixed_width = pa.types.is_primitive(kind) or isinstance(kind, pa.FixedSizeBinaryType)  # decimals too
+    return int(values * (kind.bit_width // 8)) if has_fixed_width and values else 0

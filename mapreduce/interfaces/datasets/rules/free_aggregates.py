@@ -14,6 +14,7 @@ that it reads, which the other rules make fewer. So one part stays one, in key o
 another order, unless something depends on that (`order_users`).
 
 A `top` directly behind it breaks ties by its key, as one part does. So no partition shows there.
+Behind a keep it does not, since later actions take the stored order.
 
 Fewer parts are fewer tasks for the next function. If that may not be divided, the parts are cut into as many
 pieces as the files would have filled partitions. Where pieces would show, the aggregate stays as it is.
@@ -57,7 +58,7 @@ def apply(job: Job, facts: Facts) -> Job:
         changed[name] = replace(step, may_shrink=True)
         for later in readers[name]:
             top = job.steps[later]
-            if is_top(top) and top.after == (name,) and not stages_of(top):
+            if is_top(top) and top.after == (name,) and not (stages_of(top) or step.keep):
                 ranking: Any = top.operation
                 changed[later] = replace(
                     top, operation=replace(ranking, ties=getattr(step.operation, "key", ()))

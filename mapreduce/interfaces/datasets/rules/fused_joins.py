@@ -45,7 +45,7 @@ from mapreduce.packing.specs.step_inputs import OwnInputs, is_among
 from mapreduce.plan import default_partitions
 from mapreduce.records.inputs.names import is_url
 
-__all__ = ["apply", "can_be_side", "with_later_sides", "with_sides_of_files"]
+__all__ = ["apply", "can_be_side", "with_later_sides"]
 
 Sides = Mapping[str, Step]
 # Storing smaller files costs less than another job.
@@ -57,7 +57,7 @@ _OF_ROWS_OR_TABLES = ("map", "flat_map", "filter", "map_batches", "map_tables", 
 
 def apply(job: Job, facts: Facts) -> Job:
     """Return a job with the same result, whose joins run the steps before them where they can."""
-    joins = [name for name in joins_of(job) if not job.steps[name].sides]
+    joins = joins_of(job)
     if not joins or facts.has_fixed_steps(job):
         return job
     readers = readers_of(job)
@@ -74,7 +74,7 @@ def apply(job: Job, facts: Facts) -> Job:
 def _fused(facts: Facts, join: Step, sides: Sides) -> Step:
     """Return a join that runs these steps itself, or else the join as it is."""
     if len(sides) == len(join.after) and not any(side.after for side in sides.values()):
-        return with_sides_of_files(facts, join, sides)
+        return _of_files(facts, join, sides)
     return with_later_sides(join, sides) if facts.partitions_of(join) else join
 
 
@@ -103,7 +103,7 @@ def with_later_sides(join: Step, candidates: Sides) -> Step:
     return replace(join, after=tuple(after), sides=sides)
 
 
-def with_sides_of_files(facts: Facts, join: Step, sides: Sides) -> Step:
+def _of_files(facts: Facts, join: Step, sides: Sides) -> Step:
     """Return a join that reads both tables' files itself, if it can."""
     session = facts.session
     measure = None if join.partitions or facts.partitions_of(join) else facts.measure

@@ -15,7 +15,7 @@ the join                                    gets
 ==========================================  ===============================================================
 hides its order: it is only summed up       its partitions; `fused_joins` does the rest
 has all of a large text file as a table     likewise, since it cannot be small
-any other                                   its partitions, its `sides` and `may_merge`
+any other                                   likewise, and `may_merge`
 ==========================================  ===============================================================
 
 With `may_merge`, each map task *weighs* the rows of its table (`attempts.table_weights`). If all together
@@ -28,7 +28,8 @@ Why it cannot show
 2. *That part has the same order.* The task sorts by key. All rows of a key are in one partition, where they
    come in the order of the map tasks.
 3. *The slots decide nothing.* A row's weight depends on that row alone, and only the sum counts. A task stops
-   weighing only once its own rows are too heavy for one partition.
+   weighing only once its own rows are too heavy for one partition. With many slots a slow function keeps
+   its own step, whose stored rows weigh the same.
 4. *Faults decide nothing.* The weights are a counter, so only winners count. The number of tasks is in the
    job's record from the stage's opening on, and a repeated stage keeps it.
 5. *No run is missed.* Only a peer that holds all partitions gets the task, and none is freed before its part
@@ -46,7 +47,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from mapreduce.interfaces.datasets.rules.facts import Facts
-from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side, with_sides_of_files
+from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side
 from mapreduce.interfaces.datasets.rules.row_order import with_free_order, with_hidden_order
 from mapreduce.interfaces.datasets.rules.step_graph import joins_of, readers_of, stages_of, with_steps
 from mapreduce.job import Job, Step
@@ -75,17 +76,15 @@ def apply(job: Job, facts: Facts) -> Job:
     changed: dict[str, Step | None] = {}
     for name in joins:
         join = job.steps[name]
-        sides = {one: job.steps[one] for one in join.after}
-        size_bytes = file_bytes(sides.values(), facts) or 0
+        sides = [job.steps[one] for one in join.after]
+        size_bytes = file_bytes(sides, facts) or 0
         if default_partitions(size_bytes) == 1:
             continue
-        if name in hidden or (name in free and any(_is_large_text(one, facts) for one in sides.values())):
+        if name in hidden or (name in free and any(_is_large_text(one, facts) for one in sides)):
             changed[name] = replace(join, partitions=default_partitions(size_bytes, join.width))
         elif can_merge(facts) and not facts.keeps_order():
             partitions = default_partitions(ROW_GROWTH * size_bytes, join.width)
-            fused = with_sides_of_files(facts, replace(join, partitions=partitions, may_merge=True), sides)
-            if fused.sides:
-                changed |= {**dict.fromkeys(sides), name: fused}
+            changed[name] = replace(join, partitions=partitions, may_merge=True)
     return with_steps(job, changed)
 
 

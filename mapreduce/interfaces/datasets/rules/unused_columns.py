@@ -54,7 +54,11 @@ def apply(job: Job, facts: Facts) -> Job:
             changed[name] = replace(step, operation=replace(join, used=used))
     free = with_free_order(job, facts) if changed else set()
     for name, step in changed.items():
-        if step.may_merge and not any(is_aggregate(job.steps[one]) for one in readers[name]):
+        if (
+            step.may_merge
+            and not step.keep
+            and not any(is_aggregate(job.steps[one]) for one in readers[name])
+        ):
             free.add(name)  # the `select` behind it gives the same rows, whatever their order
     return with_steps(job, {name: step for name, step in changed.items() if name in free})
 

@@ -89,7 +89,7 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
             reuse = session.kept.explain(session.with_initializer(job), (), **session.options)
     lines.append(f"{title}: {_counted(len(job.steps), 'step')}")
     divisions = _division_lines(session, job)
-    stored = stored_lines(job, planned.facts)
+    stored = stored_lines(planned.unsliced, planned.facts)
     for name, step in job.steps.items():
         parts = [*_reads(session, job, step), *_does(step, compiler.descriptions.get(name, ""))]
         parts += _remarks(step, has_earlier_jobs=bool(joins))

@@ -1,6 +1,9 @@
 """A join of large files stores no table, whatever follows, and one that proves small keeps its one part."""
 
 import io
+import json
+from dataclasses import dataclass
+from decimal import Decimal
 from itertools import count
 from operator import add
 from pathlib import Path
@@ -10,6 +13,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce import plan
+from mapreduce.engines.local import job_run
+from mapreduce.interfaces.datasets.rules import fused_joins
 from mapreduce.interfaces.datasets.running import groundwork
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.pickled import pickling
@@ -199,3 +204,92 @@ def test_a_task_stops_weighing_only_once_it_is_too_heavy_by_itself():
 def test_explain_says_why_a_table_or_a_joins_rows_are_stored(rows, words):
     Query(0)
     assert words in traced(rows().explain)[0]
+
+
+def weighed(rows, *, is_sliced):
+    """Return the answer, the join's reduce tasks and its weight, if a table needs slices or if none does."""
+    weights = []
+    count_tasks = job_run.reduce_tasks
+    with (
+        mock.patch.object(fused_joins, "_is_sliced", return_value=is_sliced),
+        mock.patch.object(
+            job_run, "reduce_tasks", lambda *given: weights.append(given) or count_tasks(*given)
+        ),
+    ):
+        answer, stages = traced(rows.collect)
+    assert (next(iter(stages)) != "join map") == is_sliced
+    return repr(answer), len(stages["join reduce"]), [min(one[1], 6_001) for one in weights]
+
+
+@pytest.mark.parametrize("most", [10, 400])
+@pytest.mark.parametrize("form", ["rows", "pairs", "tables"])
+def test_a_join_has_the_same_parts_if_more_slots_give_a_table_a_step_of_its_own(form, most):
+    Query(0)
+    sales = rr.read("sales.txt").map(sale).filter(lambda row: row["id"] < most)
+    articles = rr.read_csv("articles.csv")
+    if form == "rows":
+        rows = sales.join(articles, "item")
+    elif form == "pairs":
+        rows = sales.map(lambda row: (row["item"], row)).join(articles.map(lambda row: (row["item"], {1})))
+    else:
+        rr.read_csv("sales.csv").write_parquet("sales")
+        rows = rr.read_parquet("sales").filter(lambda row: row["id"] < most).join(articles, "item")
+    assert weighed(rows, is_sliced=True) == weighed(rows, is_sliced=False)
+
+
+@dataclass
+class Note:
+    text: str
+
+
+@pytest.mark.parametrize("value", [Note("x" * 100), {"x" * 100}, Path("x" * 100)])
+def test_a_value_of_any_class_has_its_weight(value):
+    scale = Scale(0)
+    with pickling(bytes):
+        list(scale.of_pairs(iter([(None, {"a": value})])))
+    assert scale.weight_bytes > 100
+
+
+@pytest.mark.parametrize("value", [[0.5] * 13, {"a": [{"b": "x" * 100}]}, [Decimal(1)] * 7])
+def test_a_nested_column_has_its_weight(value):
+    import pyarrow as pa
+
+    scale, table = Scale(0), pa.table({"a": [value, None]})
+    list(scale.of_tables(iter([table])))
+    assert 100 < scale.weight_bytes <= table.nbytes
+
+
+def test_a_trace_does_not_show_the_weight():
+    traces = []
+    with rr.session(inline=True, on_trace=traces.append):
+        joined().collect()
+    assert not traces[-1].counters
+
+
+def test_explain_blames_the_slow_function_for_a_table_that_is_stored_in_slices():
+    Query(0)
+    rows = (
+        rr.read("sales.txt").map(lambda line: json.loads(line)[0]).join(rr.read_csv("articles.csv"), "item")
+    )
+    with rr.session(workers=48):
+        assert "map is stored first, since map(<lambda>) may be slow" in rows.explain()
+
+
+@pytest.mark.parametrize("first", [rr.Dataset.count, lambda rows: rows.select("shop").collect()])
+@pytest.mark.parametrize("form", ["lines", "csv"])
+def test_a_kept_join_has_all_its_columns_whatever_its_first_action_reads(form, first):
+    rows = joined()
+    if form == "csv":
+        rows = rr.read_csv("sales.csv").select("shop", "item", "id")
+        rows = rows.join(rr.read_csv("articles.csv").select("item", "title"), "item")
+    with rr.session(inline=True):
+        kept = rows.keep()
+        first(kept)
+        assert kept.collect() == rows.collect()
+
+
+def test_the_top_of_a_kept_aggregate_is_the_same_each_time(monkeypatch):
+    monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
+    with rr.session(inline=True):
+        best = joined().aggregate(SUMS, by="id").keep().top(9, "n")
+        assert best.collect() == best.collect()
