@@ -14,8 +14,12 @@ import ringreduce as rr
 
 from mapreduce import plan
 from mapreduce.engines.local import job_run
-from mapreduce.interfaces.datasets.rules import fused_joins
+from mapreduce.interfaces.datasets.rules import fused_joins, join_partitions
 from mapreduce.interfaces.datasets.running import groundwork
+from mapreduce.job import Job, Step
+from mapreduce.packing.specs.spec import JobCode
+from mapreduce.packing.specs.spec_building import spec_of
+from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.pickled import pickling
 from mapreduce.tasks.attempts.table_weights import Scale
@@ -149,7 +153,7 @@ def test_a_function_that_cannot_be_divided_gets_no_fewer_tasks_behind_an_aggrega
     assert len(after) >= len(before) > 1
 
 
-def test_a_joins_functions_see_each_row_once_and_a_ring_is_told_that_it_may_merge():
+def test_a_joins_functions_see_each_row_once_although_it_may_merge():
     def counted(line):
         rr.task.counters["lines"] += 1
         return sale(line)
@@ -293,3 +297,35 @@ def test_the_top_of_a_kept_aggregate_is_the_same_each_time(monkeypatch):
     with rr.session(inline=True):
         best = joined().aggregate(SUMS, by="id").keep().top(9, "n")
         assert best.collect() == best.collect()
+
+
+@pytest.mark.parametrize("form", ["lines", "parquet"])
+def test_top_breaks_ties_behind_a_large_aggregate_by_its_key(form, monkeypatch):
+    monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
+    rows = joined()
+    if form == "parquet":
+        rows.write_parquet("sales")
+        rows = (
+            rr.read_parquet("sales").select("id", "item", "price").join(rr.read_csv("articles.csv"), "item")
+        )
+    totals = rows.aggregate(SUMS, by="id")
+    best, stages = traced(totals.top(30, "n").collect)
+    assert len(stages["aggregate reduce"]) > 1
+    assert best == sorted(totals.collect(), key=lambda row: (-row["n"], row["id"]))[:30]
+
+
+def test_an_order_stays_for_a_reducer_with_state():
+    rows = joined().map(lambda row: (row["shop"], 1)).group(lambda key, _: [(key, next(NUMBERS))])
+    assert "stored first, since the state of group's function" in traced(rows.explain)[0]
+
+
+def test_only_an_engine_that_can_merge_is_asked_to():
+    with mock.patch.object(join_partitions, "can_merge", return_value=False):
+        assert "prove small" not in traced(joined().explain)[0]
+
+
+def test_a_ring_is_told_that_a_step_may_merge():
+    Query(0)
+    job = Job(steps={"main": Step(mapper=str, reducer=divmod, may_merge=True)})
+    spec = spec_of(job, JobCode(job=b"", files={}, file=None, digest=""), expand(["sales.txt"]))
+    assert spec.plan.steps[0].may_merge
