@@ -132,8 +132,10 @@ class CacheUse:
         for line in self._lines(with_unused=warns_now):
             tell(line)
         self._note_project()
-        if unsent := _pending(self._unsent):  # no worker would notice, since no call is made
-            differences.tell(self._occasion.users_side.notice_of(lack).line() for lack in unsent)
+        users_side = self._occasion.users_side
+        shared = users_side.shared_lacks(self._used, self._occasion.work)
+        if unsent := _pending([*self._unsent, *shared]):  # no worker would notice, since no call is made
+            differences.tell(users_side.notice_of(lack).line() for lack in unsent)
         return is_costly or (self._rows_of(_pending(self._sent)) > MANY_RESULTS and self._occasion.may_wait)
 
     def note_success(self, rows: int) -> None:

@@ -13,6 +13,8 @@ none or their own, without a failure  the user's differs                        
 the same, but only a library asked    the user's differs, and is sent             a warning
 ====================================  ==========================================  ==========================
 
+What a library needs (`reads.NEEDED`) counts as a failure here, though the run only warns and advises `--env`.
+
 A run that sends what was lacking *mends* that for its own input, and for all inputs if it has as many rows as
 were affected. A trial on a few rows thus leaves the others under these rules.
 
@@ -36,6 +38,7 @@ from mapreduce.tasks.caching.notes import FAILED, MENDED, note, noted
 from mapreduce.tasks.caching.read_states import state_of_file, state_of_variable
 from mapreduce.tasks.caching.reads import (
     FILE,
+    NEEDED,
     PEER,
     UNNAMED,
     USER,
@@ -132,10 +135,16 @@ class UsersSide:
         sent = [lack for lack in lacks if self._is_given(lack.read.kind, lack.subject)]
         return sent, [lack for lack in lacks if lack not in sent]
 
+    def shared_lacks(self, used: Iterable[Stored], work: str) -> list[Lack]:
+        """Return the lacks that this machine has too. The user of a detached script may not have them."""
+        lacks = [lack for stored in used for lack in lacks_in(stored, work) if not lack.read.digest]
+        return [lack for lack in lacks if not self._differs(lack.read, lack.version)]
+
     def notice_of(self, lack: Lack) -> Notice:
         """Return what a worker would report that still has this lack."""
         if lack.read.kind == VARIABLE:
-            return Notice(notices.VARIABLE, lack.subject, "other" if lack.read.digest else "", lack.host)
+            kind = notices.LIBRARY_VARIABLE if lack.read.origin == NEEDED else notices.VARIABLE
+            return Notice(kind, lack.subject, "other" if lack.read.digest else "", lack.host)
         return Notice(notices.READ, os.path.relpath(self._location(lack.subject)), "", lack.host)
 
     def lacks_behind(
@@ -145,7 +154,9 @@ class UsersSide:
         lacks = []
         for read in reads_in(stored.ingredients):
             failure = next((one for one in failures if self._is_cause(read, one)), None)
-            if failure is not None and read.origin != USER and self._differs(read, stored.version):
+            # A detached script lacks what its workers lack.
+            is_other = not read.digest or self._differs(read, stored.version)
+            if failure is not None and read.origin != USER and is_other:
                 subject = failure.subject
                 if read.kind == FILE and not os.path.isabs(subject):
                     subject = os.path.relpath(subject, self._project)
@@ -153,6 +164,8 @@ class UsersSide:
         return lacks
 
     def _is_cause(self, read: Read, failure: Notice) -> bool:
+        if failure.kind == notices.LIBRARY_VARIABLE:
+            return (read.name, read.origin) == (failure.subject, NEEDED)
         if failure.kind in (notices.VARIABLE, notices.DEFAULT):
             return read[:2] == (VARIABLE, failure.subject)
         return read.kind == FILE and is_below(os.path.abspath(failure.subject), self._location(read.name))
@@ -166,7 +179,7 @@ class UsersSide:
             return True
         location = self._location(read.name)
         is_of_project = is_below(location, self._project) and os.path.isfile(location)
-        return read.origin == PEER and (read.kind == VARIABLE or is_of_project)
+        return read.origin in (PEER, NEEDED) and (read.kind == VARIABLE or is_of_project)
 
     def _differs(self, read: Read, version: bytes) -> bool:
         return self._digest(read, version) not in ("", read.digest)

@@ -43,7 +43,7 @@ from mapreduce.tasks.caching.read_states import (
     state_of_file,
     state_of_variable,
 )
-from mapreduce.tasks.caching.reads import FILE, LIBRARY, PEER, UNNAMED, USER, VARIABLE, WRITTEN, Read
+from mapreduce.tasks.caching.reads import FILE, LIBRARY, NEEDED, PEER, UNNAMED, USER, VARIABLE, WRITTEN, Read
 from mapreduce.tasks.noticing import hooks, notices
 from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse
@@ -55,6 +55,7 @@ __all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
 MAX_NOTED = 32  # files, or variables of one origin, for each cache
 MAX_NAMES = 10_000  # of paths and variables that are looked at, for each cache
 MAX_LOOKS = 4  # at one of them, since a library may ask first
+MAX_LISTINGS = 64  # of the environment
 MAX_USES = 1_000  # so many files are compared with the rows in flight
 _ALL_CACHES = ""
 # These say how a machine connects or computes, and not what.
@@ -70,7 +71,8 @@ class _Found(NamedTuple):
 
 
 _IS_WRITTEN = _Found(b"", WRITTEN)
-_CLOSER_ORIGINS = {(LIBRARY, PEER), (UNNAMED, PEER)}  # a note of the second replaces one of the first
+# A note of the second replaces one of the first.
+_CLOSER_ORIGINS = {(LIBRARY, NEEDED), (LIBRARY, PEER), (LIBRARY, USER), (NEEDED, PEER), (UNNAMED, PEER)}
 
 
 class CallReads:
@@ -129,8 +131,12 @@ class ReadWatch:
 
     def handlers(self) -> Mapping[str, Any]:
         """Return the probes for `hooks.listening`."""
-        others = {event: one for event, one in self._heard.items() if event not in ("module", "variables")}
-        return others | {"variable": self._on_variable, "variable set": self._on_variable_set}
+        others = {event: one for event, one in self._heard.items() if event != "module"}
+        return others | {
+            "variable": self._on_variable,
+            "variable set": self._on_variable_set,
+            "variables": self._on_variables,
+        }
 
     def of_cache(self, name: str) -> CallReads:
         """Return the part of one cache."""
@@ -157,6 +163,11 @@ class ReadWatch:
             self._users = users
             self._heard["variable"](name, is_listed)
 
+    def _on_variables(self, is_copy: bool) -> None:
+        # Each class of settings lists them a few times.
+        if not is_copy and self._deserves_look("=", MAX_LISTINGS) and self._current_users():
+            self._heard["variables"](is_copy)
+
     def _on_variable_set(self, name: str) -> None:
         if name in self._sent:
             return
@@ -168,11 +179,11 @@ class ReadWatch:
                 user.found[VARIABLE, name] = _Found(state_of_variable(name, os.environ.get(name)), PEER)
                 self._tell_all()
 
-    def _deserves_look(self, name: str) -> bool:
+    def _deserves_look(self, name: str, most: int = MAX_LOOKS) -> bool:
         if self.is_setting_up:
             return True
         looks = self._looks[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
-        if looks[name] >= MAX_LOOKS or len(looks) >= MAX_NAMES:
+        if looks[name] >= most or len(looks) >= MAX_NAMES:
             return False
         looks[name] += 1
         return True
@@ -202,6 +213,8 @@ class ReadWatch:
 
     def keep(self, kind: str, subject: str, mark: str = "", *, replaces: bool = False) -> None:  # noqa: ARG002
         """See `Scope.keep`."""
+        if kind == notices.NO_DOTENV and self._is_on_peer:
+            self._add(FILE, subject, _Found(b"", LIBRARY))
         if kind not in (notices.VARIABLE, notices.DEFAULT, notices.LIBRARY_VARIABLE):
             return
         if replaces:  # a library has filled it in, from a file that is noted
@@ -211,8 +224,11 @@ class ReadWatch:
         is_users = not self._observer.has_set(subject) and (not self._is_on_peer or subject in self._sent)
         if _OF_MACHINE.search(subject) or (is_users and is_secret(subject)):
             return
+        state = state_of_variable(subject, os.environ.get(subject))
         origin = USER if is_users else LIBRARY if kind == notices.LIBRARY_VARIABLE else PEER
-        self._add(VARIABLE, subject, _Found(state_of_variable(subject, os.environ.get(subject)), origin))
+        if origin == LIBRARY and (self._observer.is_declared(subject) or (not state and is_secret(subject))):
+            origin = NEEDED
+        self._add(VARIABLE, subject, _Found(state, origin))
 
     def may_differ(self, path: str, access: Access) -> bool:
         """See `Scope.may_differ`."""

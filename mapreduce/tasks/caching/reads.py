@@ -21,6 +21,7 @@ from mapreduce.tasks.caching.notes import READ, note, noted
 __all__ = [
     "FILE",
     "LIBRARY",
+    "NEEDED",
     "PEER",
     "UNNAMED",
     "USER",
@@ -39,6 +40,7 @@ FILE = "file"
 USER = "user"  # the worker had the user's own
 PEER = "peer"  # it was not sent, so the peer had its own, or none
 LIBRARY = "library"  # likewise, but only a library has asked
+NEEDED = "needed"  # as `LIBRARY`, but no mere probe: a field of the user's settings, or a missing key
 UNNAMED = "unnamed"  # the peer lacked something in this folder, whose name may be a secret
 WRITTEN = "written"  # calls write this file, so its other notes say nothing
 
@@ -89,7 +91,9 @@ def reads_in(names: Iterable[str]) -> list[Read]:
 def trailer_of(reads: Iterable[Read]) -> bytes:
     """Return what follows the pickle of a result that was computed with these."""
     tags = [
-        one.tag for one in reads if one.origin in (PEER, UNNAMED) or (one.kind, one.origin) == (FILE, LIBRARY)
+        one.tag
+        for one in reads
+        if one.origin in (PEER, NEEDED, UNNAMED) or (one.kind, one.origin) == (FILE, LIBRARY)
     ]
     del tags[MAX_TAGS:]
     return b"".join([*tags, bytes([len(tags)]), _TAGGED]) if tags else b""

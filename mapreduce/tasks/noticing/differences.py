@@ -9,6 +9,7 @@ Shell: looks at this machine's files, and prints.
 from __future__ import annotations
 
 import os
+import re
 import shlex
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -18,6 +19,7 @@ from mapreduce.system import difference_rule as rule
 from mapreduce.system.difference_rule import Difference
 from mapreduce.system.machine import current_directory
 from mapreduce.system.next_command import Options, is_shared_already
+from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.judge import OF_PATHS, Finding, Rules, Verdict, Weight, verdicts_on
@@ -43,7 +45,8 @@ _WITH_PATHS = (
 _OF_SHARE = tuple(finding for finding in OF_PATHS if finding is not Finding.RESPELT)  # an option cures these
 
 # They get the notices too. In a detached script, this machine lacks the user's files as the tasks do.
-listeners: list[Callable[[list[Notice]], None]] = []
+# So a listener returns the notices of what the user has, and has not sent.
+listeners: list[Callable[[list[Notice]], list[Notice]]] = []
 _machine = ThisMachine()
 _failures: ContextVar[list[Notice] | None] = ContextVar("failing_notices", default=None)
 
@@ -57,8 +60,8 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
             missed by its tasks.
     """
     notices = _as_spelt_here(parsed(lines))
-    for listener in listeners:
-        listener(notices)
+    notices += _missed_dotenv(notices)
+    unsent = [notice for listener in listeners for notice in listener(notices)]
     for notice in notices:
         if notice.kind == kinds.URGENT:
             warn(notice.subject, kind=f"{kinds.URGENT} {notice.mark}")
@@ -72,7 +75,7 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
     )
     verdicts = verdicts_on(notices, _machine, rules)
     if (failures := _failures.get()) is not None:
-        failures += [one.notice for one in verdicts if _fails_run(one)]
+        failures += [*unsent, *(one.notice for one in verdicts if _is_lack(one))]
     files = [verdict for verdict in verdicts if verdict.finding in _OF_SHARE]
     others = [verdict for verdict in verdicts if verdict.finding not in _OF_SHARE]
     own = [*_reported(notices), *(_difference_of(one) for one in others if one.weight > Weight.REMARK)]
@@ -92,7 +95,10 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
 
 @contextmanager
 def collecting_failures() -> Iterator[list[Notice]]:
-    """Collect the notices of variables and files for which this thread's `tell` fails the run."""
+    """Collect the notices of variables and files for which this thread's `tell` fails the run.
+
+    Those of a library's variables are among them, although they only get a warning.
+    """
     failures: list[Notice] = []
     token = _failures.set(failures)
     try:
@@ -101,7 +107,20 @@ def collecting_failures() -> Iterator[list[Notice]]:
         _failures.reset(token)
 
 
-def _fails_run(verdict: Verdict) -> bool:
+def _missed_dotenv(notices: list[Notice]) -> list[Notice]:
+    """Workers need the project's `.env` if they have found none, and then missed one of its variables."""
+    if all(notice.kind != kinds.NO_DOTENV for notice in notices):
+        return []
+    path = relative(os.path.join(rule.project(), kinds.DOTENV), current_directory() or os.sep)
+    text = bytes_in(path).decode(errors="replace") if os.path.isfile(path) else ""
+    names = set(re.findall(r"(?m)^[ \t]*(?:export +)?(\w+)[ \t]*=", text)) - os.environ.keys()
+    missed = [one for one in notices if (one.kind, one.mark) == (kinds.VARIABLE, "") and one.subject in names]
+    return [Notice(kinds.READ, path, "", one.host) for one in missed[:1]]
+
+
+def _is_lack(verdict: Verdict) -> bool:
+    if verdict.notice.kind == kinds.LIBRARY_VARIABLE:
+        return rule.is_in_force()
     if verdict.weight is not Weight.DIFFERENCE:
         return False
     is_of_variable = verdict.finding is Finding.VARIABLE and rule.is_in_force()

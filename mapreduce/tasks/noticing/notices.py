@@ -20,6 +20,7 @@ VARIABLE: Final = "variable"
 LIBRARY_VARIABLE: Final = "library variable"
 DEFAULT: Final = "default"  # a variable that the user's code has read after a library has filled it in
 ALL_VARIABLES: Final = "all variables"
+NO_DOTENV: Final = "no dotenv"  # python-dotenv has searched a folder for its file in vain
 READ: Final = "read"
 WROTE: Final = "wrote"
 PACKAGE_READ: Final = "package read"  # as `READ`, with none of the user's code on the stack; only of calls
@@ -44,6 +45,7 @@ LISTED: Final = "listed"  # a folder that lacks some of the user's files
 UNREACHED: Final = "unreached"  # an absolute path that its host cannot show; the mark is the reason
 OVERFLOW: Final = "overflow"  # it has used more paths than are noted
 
+DOTENV: Final = ".env"  # the subject of `NO_DOTENV`
 MISSING: Final = "missing"  # the mark of a module
 SOUGHT: Final = "sought"  # the mark of a missing program that the code has not tried to start
 NO_FOLDER: Final = "@"  # the mark of a missing path whose folder is missing too
@@ -53,7 +55,7 @@ QUOTAS: Final = {
     **dict.fromkeys((VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED), 64),
     **dict.fromkeys((WARNING, MODULE, GLOBBED, RESPELT, MAYBE_RESPELT), 16),
     **dict.fromkeys((URGENT, WROTE, RETURNED, PROGRAM, LIBRARY_PROGRAM), 8),
-    **dict.fromkeys((ALL_VARIABLES, STRICT, PROJECT, UNEDITED, EARLY), 1),
+    **dict.fromkeys((ALL_VARIABLES, NO_DOTENV, STRICT, PROJECT, UNEDITED, EARLY), 1),
 }
 MAX_LINE_CHARS = 1_000
 MAX_REMEMBERED = 10_000  # subjects that a process does not tell twice

@@ -4,7 +4,7 @@ Theory
 ------
 The uses come from `hooks`, without its audit hook. Of what compiled code and other programs use, only what a
 command line names is seen (`started_programs`). Variables that are read from a copy of the environment are
-not seen.
+not seen, except those of pydantic-settings (`declared_variables`).
 
 A use counts if the *program* is on the stack with no import in between, because what a library reads during
 its import describes the machine. The program is the user's code. Where there is none, as with an installed
@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from mapreduce.packing.user_code.whose_code import places_of
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.tasks.noticing import hooks, listings, notices
+from mapreduce.tasks.noticing.declared_variables import declared_variables
 from mapreduce.tasks.noticing.this_machine import value_mark
 
 if TYPE_CHECKING:
@@ -125,6 +126,7 @@ class Observer:
         )  # set by a library that has found them missing, as `load_dotenv` does
         self._read_variables: set[str] = set()  # by the program itself
         self._missed_by_libraries: set[str] = set()
+        self._declared: set[str] = set()
 
     def handlers(self) -> dict[str, Callable[..., None]]:
         """Return the table of probes, for `hooks.listening`."""
@@ -156,6 +158,10 @@ class Observer:
     def has_set(self, variable: str) -> bool:
         """Whether the code has set a variable, so that its value is no longer the machine's."""
         return variable in self._set_variables
+
+    def is_declared(self, variable: str) -> bool:
+        """Whether a class of settings has a variable as a field, so that a library reads it for the user."""
+        return variable in self._declared
 
     def _asker(self) -> _Asker:
         kind, called, frame = hooks.asker()
@@ -217,7 +223,16 @@ class Observer:
         if asker.kind == hooks.USER and asker.whose is Whose.USERS:
             self._scope.keep(notices.ALL_VARIABLES, "the job's code")
         elif asker.called.startswith("pydantic_settings"):
+            self._note_settings(asker.whose)
+
+    def _note_settings(self, whose: Whose) -> None:
+        names = declared_variables(sys._getframe())
+        if not names:
             self._scope.keep(notices.ALL_VARIABLES, "pydantic_settings")
+        self._declared.update(names)
+        for name in names:
+            if name in self._defaults or name not in self._set_variables:
+                self._note_variable(name, whose, is_direct=False)
 
     def _on_module(self, name: str, frame: FrameType) -> None:
         is_optional = {"ImportError", "ModuleNotFoundError", "find_spec"}.intersection(frame.f_code.co_names)
@@ -272,6 +287,8 @@ class Observer:
 
     def _on_path(self, access: Access, given: object = os.curdir, *_: object) -> None:
         path = _text_of(given)
+        if path.endswith(os.sep + notices.DOTENV):
+            self._note_dotenv(path)
         if not path or not self._scope.may_differ(path, access):
             return
         whose, kind, called, frame = self._asker()
@@ -293,6 +310,12 @@ class Observer:
             selection=listings.selection_of_listing() if access is Access.LIST else listings.ALL,
         )
         self._scope.use(use)
+
+    def _note_dotenv(self, path: str) -> None:
+        """`load_dotenv()` searches above its caller's file, and on a peer that is not the user's project."""
+        asker = self._asker()
+        if self._counts(asker) and asker.called.startswith("dotenv") and not os.path.lexists(path):
+            self._scope.keep(notices.NO_DOTENV, notices.DOTENV)
 
     def _note_sought_program(self, name: str) -> None:
         """`shutil.which` tries each folder of the search path, and machines have their programs in others."""

@@ -57,7 +57,7 @@ _QUOTED = re.compile(r"""['"]([^'"]+)['"]""")
 _OF_MISS = r"(?i)no such|not found|exist|\b(?:open|load|read|find|file)"
 _OF_NO_FILES = (
     *(notices.VARIABLE, notices.LIBRARY_VARIABLE, notices.DEFAULT, notices.ALL_VARIABLES),
-    *(notices.MODULE, notices.PROGRAM, notices.LIBRARY_PROGRAM),
+    *(notices.NO_DOTENV, notices.MODULE, notices.PROGRAM, notices.LIBRARY_PROGRAM),
 )
 _OF_ARGUMENTS = (notices.GIVEN, notices.MENTIONED)
 

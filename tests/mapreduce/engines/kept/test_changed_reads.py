@@ -22,7 +22,7 @@ from mapreduce.tasks.noticing import differences, notices
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.this_machine import value_mark
 from tests.mapreduce.interfaces.datasets.test_cached_stages import Elsewhere
-from tests.mapreduce.tasks.caching.test_read_watch import in_library
+from tests.mapreduce.tasks.caching.test_read_watch import Source, in_library
 
 CALLS = []
 
@@ -300,3 +300,52 @@ def test_the_results_of_a_folder_that_was_listed_without_the_users_files_are_com
     Path("data/a.txt").touch(), Path("../peer/data").mkdir()
     assert Run(count, [0], notice=Notice(notices.READ, "data/a.txt", "@1", "m2")).has_failed
     assert Run(count, [0], share=["data"]).calls == [0]
+
+
+@pytest.mark.parametrize(
+    ("name", "read", "is_needed"),
+    [
+        ("MODEL", Source().load, True),
+        ("SERVICE_API_KEY", in_library("os.getenv('SERVICE_API_KEY')"), True),
+        ("MODEL", in_library("os.getenv('MODEL')"), False),
+    ],
+)
+def test_a_setting_or_a_key_that_a_library_lacked_costs_a_call_once_it_is_sent_but_a_probe_does_not(
+    name, read, is_needed, monkeypatch
+):
+    def run(**options):
+        notice = Notice(notices.LIBRARY_VARIABLE, name, "", "m2")
+        return Run(lambda row: (pay(row), bool(read())), [0], notice=notice, **options)
+
+    monkeypatch.setenv(name, "large")
+    monkeypatch.setattr(Peer, "lacked", (name,))
+    assert not any(one.has_failed for one in (run(), run()))
+    assert bool(run(env={name: "large"}).calls) is is_needed
+
+
+@pytest.mark.parametrize("name", ["MODEL", "OTHER"])
+def test_a_run_fails_for_a_dotenv_that_was_sought_elsewhere_if_it_has_a_missed_variable(name, monkeypatch):
+    find = in_library("os.path.exists('/no/such/.env')", "dotenv.main")
+
+    def call(row):
+        return find(), ask(row)
+
+    monkeypatch.delenv("MODEL")
+    Path(".env").write_text(f"{name}=large")
+    seen = [Notice(notices.NO_DOTENV, ".env"), Notice(notices.VARIABLE, "MODEL", "", "m2")]
+    tell = differences.tell
+    with mock.patch.object(differences, "tell", lambda _: tell(one.line() for one in seen)):
+        assert Run(call, [0], notice=seen[0]).has_failed is (name == "MODEL")
+    shared = Run(call, [0], share=[".env"])
+    assert (len(shared.calls), len(shared.warnings)) == (name == "MODEL", 1)
+
+
+def test_a_detached_script_that_lacks_a_variable_as_its_workers_do_computes_their_results_again(monkeypatch):
+    heard = []
+    monkeypatch.delenv("MODEL")
+    monkeypatch.setattr(differences, "listeners", [lambda found: heard.extend(found) or found])
+    lacking([0])
+    assert not lacking([0]).calls
+    assert [one.subject for one in heard] == ["MODEL", "MODEL"]
+    monkeypatch.setenv("MODEL", "large")
+    assert Run(ask, [0], **SENT).calls == [0]

@@ -340,10 +340,10 @@ def test_the_store_gives_the_watch_no_work_for_each_row(monkeypatch):
     assert len(asked) < 100
 
 
-def in_library(expression):
+def in_library(expression, module="some_library", parameters=""):
     """Return a function that seems to be an installed package's."""
     file = os.path.join(sysconfig.get_path("purelib"), "some_library.py")
-    return eval(compile(f"lambda: {expression}", file, "eval"), {"os": os, "__name__": "some_library"})
+    return eval(compile(f"lambda {parameters}: {expression}", file, "eval"), {"os": os, "__name__": module})
 
 
 def test_each_cache_of_a_job_notes_a_variable_that_both_read():
@@ -388,3 +388,27 @@ def test_a_version_with_many_notes_gets_no_more(monkeypatch):
     for row in (1, 2):
         cached(lambda row: os.getenv(f"V{row}"), [row])
     assert noted() == {"V1"}
+
+
+class Source:
+    """As in pydantic-settings."""
+
+    case_sensitive = False
+    settings_cls = type("Settings", (), {"model_fields": {"model": None, "api_key": None}})
+    load = in_library("{k.lower(): v for k, v in os.environ.items()}", "pydantic_settings.env", "self")
+
+    def _extract_field_info(self, _field, name):
+        return [(name, name, False)]
+
+
+@pytest.mark.parametrize("before", ["a", None])
+def test_of_a_listed_environment_only_the_fields_of_the_settings_count(before, monkeypatch):
+    def run(**variables):
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        return cached(lambda row: Source().load().get("model")).warnings
+
+    monkeypatch.delenv("MODEL", raising=False)
+    assert not run(LOGIN="1", API_KEY="1", **({"MODEL": before} if before else {}))
+    assert not run(LOGIN="2", API_KEY="2")
+    assert "the variable `MODEL`;" in run(MODEL="b")[0]

@@ -155,11 +155,25 @@ class LifeScope:
         if os.sep in path:
             self.miss(path)
 
-    def take_from_workers(self, found: list[Notice]) -> None:
-        """Take the notices of the script's workers. What only they lack is the pool's business."""
+    def take_from_workers(self, found: list[Notice]) -> list[Notice]:
+        """Take the notices of the script's workers, and return those of what the user has not sent.
+
+        What only the workers lack is the pool's business.
+        """
         with hooks.unheard():
             for notice in found:
                 self._take_from_worker(notice)
+            return list(filter(self._is_unsent, found))
+
+    def _is_unsent(self, notice: Notice) -> bool:
+        kind, subject, *_ = notice
+        own = None
+        if kind in OF_VARIABLES and subject in self._situation.variables:
+            is_set = self.observer.has_set(subject)
+            own = None if is_set else Notice(notices.VARIABLE, subject, value_mark(os.environ.get(subject)))
+        elif kind in (notices.READ, notices.NAMED, notices.GIVEN):
+            own = self._notice_of(subject, Access.LIST if os.path.isdir(subject) else Access.LOOK)
+        return own is not None and bool(failures_in_life([own], self._situation.variables))
 
     def _take_from_worker(self, notice: Notice) -> None:
         kind, subject, mark, _ = notice
