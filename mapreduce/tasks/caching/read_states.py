@@ -16,17 +16,21 @@ WHOLE_BYTES = 1 << 20  # of a larger file, such as a model, only samples count
 SAMPLES = 16
 
 _SECRET = r"(?:api[-_]?|(?<![a-z]))(?:key(?:_id)?|token|secrets?|password|passwd|auth|credentials?)"
-_SECRET_NAME = re.compile(rf"(?i){_SECRET}(?:\.\w+)?$|netrc$|\.pem$")
+_SECRET_NAME = re.compile(rf"(?i){_SECRET}(?:\.(?!csv|tsv|jsonl|parquet|md)\w+)?$|netrc$|\.pem$")
 _SECRET_SETTING = re.compile(
-    rf"""(?i)({_SECRET}["']?[ \t]*[=:])[ \t]*(?:"[^"\n]*"|'[^'\n]*'|[^\s,]+[ \t]*$)""".encode(), re.MULTILINE
+    rf"""(?im)({_SECRET})["']?[ \t]*[=:][ \t]*("[^"\n]*"|'[^'\n]*'|[^\s,]+[ \t]*$)""".encode()
 )
+# "Key" alone may mean a setting, as in PROMPT_KEY. Its value decides: issued keys are long, and have digits.
+_MERE_KEY = re.compile(rb"(?i)(?<!api)(?<!api[-_])(?<!access[-_])(?<!secret[-_])(?<!private[-_])key$")
+_ISSUED = re.compile(rb"(?=[a-zA-Z]{0,32}\d)[a-zA-Z\d]{12}")
 _LOCAL_PORT = re.compile(rb"(localhost|127\.0\.0\.1):\d+")  # a local server may get another at each start
 _PRESENT = b"present"
 
 
-def is_secret(name: str) -> bool:
+def is_secret(name: str, value: str | None = None) -> bool:
     """Whether a variable or a file seems to hold a key or a token, which may change at any time."""
-    return bool(_SECRET_NAME.search(name))
+    is_setting = value is not None and _is_setting(os.fsencode(name), os.fsencode(value))
+    return bool(_SECRET_NAME.search(name)) and not is_setting
 
 
 def is_value_of_secret(text: str) -> bool:
@@ -38,7 +42,7 @@ def state_of_variable(name: str, value: str | None) -> bytes:
     """Return what counts of a value; nothing if the variable is not set."""
     if value is None:
         return b""
-    return _PRESENT if is_secret(name) else _state_of(os.fsencode(value))
+    return _PRESENT if is_secret(name, value) else _state_of(os.fsencode(value))
 
 
 def state_of_file(path: str) -> bytes:
@@ -52,13 +56,22 @@ def state_of_file(path: str) -> bytes:
                 content = file.read()
                 if size_bytes > SETTINGS_BYTES:
                     return blake2b(content).digest()
-                return _state_of(_SECRET_SETTING.sub(rb"\1", content))
+                return _state_of(_SECRET_SETTING.sub(_without_secret, content))
             sample_bytes = WHOLE_BYTES // SAMPLES
             starts = ((size_bytes - sample_bytes) * number // (SAMPLES - 1) for number in range(SAMPLES))
             samples = b"".join(os.pread(file.fileno(), sample_bytes, start) for start in starts)
             return blake2b(b"%d %b" % (size_bytes, samples)).digest()
     except OSError:
         return b""
+
+
+def _is_setting(name: bytes, value: bytes) -> bool:
+    return bool(_MERE_KEY.search(name)) and not _ISSUED.search(value)
+
+
+def _without_secret(found: re.Match[bytes]) -> bytes:
+    name = found.string[max(0, found.start() - len("private_")) : found.end(1)]
+    return found[0] if _is_setting(name, found[2]) else found[1]
 
 
 def _state_of(content: bytes) -> bytes:

@@ -10,7 +10,7 @@ The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its 
 - otherwise for none, so the function that parses a stored answer may read what it likes.
 
 Left out are keys, the files of the machine and of installed packages, side files, what was written since the
-job began, and a file that a row in flight names. If a peer lacks such a file, its folder is noted instead.
+job began, and a file that only one row names. If a peer lacks a row's file, its folder is noted instead.
 So it is for a missing word of a command line, which may be a key rather than a path.
 
 Each name costs a few looks at the stack, and only so many are looked at. So a call costs as much as ever.
@@ -44,7 +44,7 @@ from mapreduce.tasks.caching.read_states import (
     state_of_variable,
 )
 from mapreduce.tasks.caching.reads import FILE, LIBRARY, NEEDED, PEER, UNNAMED, USER, VARIABLE, WRITTEN, Read
-from mapreduce.tasks.noticing import hooks, notices
+from mapreduce.tasks.noticing import frame_owners, hooks, notices
 from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse
 from mapreduce.tasks.noticing.other_spellings import first_missing
@@ -116,6 +116,7 @@ class ReadWatch:
         self._caches = {_ALL_CACHES: CallReads()}
         self._looks: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(Counter)  # by running caches
         self._uses = 0
+        self._named_by: dict[str, set[bytes]] = {}  # the keys of the rows that have named each file
         self._observer = Observer(self)
         self._heard = self._observer.handlers()
         self._users: list[CallReads] = []  # of the last variable
@@ -172,6 +173,7 @@ class ReadWatch:
         if name in self._sent:
             return
         self._heard["variable set"](name)
+        _set_by_calls[name] = os.environ.get(name)
         for user in list(self._caches.values()):
             earlier = user.found.get((VARIABLE, name))
             if earlier is not None and not earlier.state and not is_secret(name):
@@ -182,11 +184,14 @@ class ReadWatch:
     def _deserves_look(self, name: str, most: int = MAX_LOOKS) -> bool:
         if self.is_setting_up:
             return True
-        looks = self._looks[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
+        looks = self._current_looks()
         if looks[name] >= most or len(looks) >= MAX_NAMES:
             return False
         looks[name] += 1
         return True
+
+    def _current_looks(self) -> Counter[str]:
+        return self._looks[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
 
     def _current_users(self) -> list[CallReads]:
         if self.is_setting_up or _is_in_getter(sys._getframe()):
@@ -221,8 +226,10 @@ class ReadWatch:
             for user in self._current_users():
                 user.found.pop((VARIABLE, subject), None)
             return
-        is_users = not self._observer.has_set(subject) and (not self._is_on_peer or subject in self._sent)
-        if _OF_MACHINE.search(subject) or (is_users and is_secret(subject)):
+        is_left_over = subject in _set_by_calls and _set_by_calls[subject] == os.environ.get(subject)
+        is_own = self._observer.has_set(subject) or is_left_over
+        is_users = subject in self._sent or not (self._is_on_peer or is_own)
+        if _OF_MACHINE.search(subject) or (is_users and is_secret(subject, os.environ.get(subject))):
             return
         state = state_of_variable(subject, os.environ.get(subject))
         origin = USER if is_users else LIBRARY if kind == notices.LIBRARY_VARIABLE else PEER
@@ -269,7 +276,7 @@ class ReadWatch:
 
     def _use(self, use: PathUse, name: str, origin: str, *, is_word: bool) -> None:
         self._uses += not self.is_setting_up
-        rows = [row for one in list(self._caches.values()) for row in list(one.rows.values())]
+        rows = {key: row for one in list(self._caches.values()) for key, row in list(one.rows.items())}
         missing = first_missing(use.path)
         is_key = is_value_of_secret(use.path)
         if missing and (is_word or is_key):
@@ -277,7 +284,7 @@ class ReadWatch:
                 folder = os.path.dirname(missing) or os.curdir
                 self._add(FILE, self._on_client(folder)[0], _Found(b"", UNNAMED))
         elif missing and origin != USER:
-            if missing == use.path and is_named_by(rows, use.path):
+            if missing == use.path and is_named_by(rows.values(), use.path):
                 missing = os.path.dirname(missing) or os.curdir
                 self._add(FILE, self._on_client(missing)[0], _Found(b"", origin))
             else:
@@ -285,7 +292,7 @@ class ReadWatch:
         elif use.access is Access.LIST:
             if origin != USER and not os.path.isabs(name):  # it lacks the user's files
                 self._add(FILE, name, _Found(b"", origin))
-        elif is_key or is_secret(name) or is_named_by(rows, use.path):
+        elif is_key or is_secret(name) or self._is_of_one_row(use.path, rows):
             return
         elif missing:
             self._add(FILE, name, _Found(b"", origin, os.path.abspath(use.path)))
@@ -293,6 +300,18 @@ class ReadWatch:
             one.takes(FILE, name, origin) for one in self._current_users()
         ):
             self._add(FILE, name, _Found(state_of_file(use.path), origin))
+
+    def _is_of_one_row(self, path: str, rows: Mapping[bytes, Any]) -> bool:
+        """A prompt's name may equal a value of a row too, by chance or as its category."""
+        frame = sys._getframe()
+        if self.is_setting_up or _is_in_getter(frame) or _is_building(frame):
+            return False
+        naming = {key for key, row in rows.items() if is_named_by([row], path)}
+        if not naming:
+            return False
+        self._current_looks().pop(path, None)  # they are for the next row
+        self._named_by[path] = naming | self._named_by.get(path, set())
+        return len(self._named_by[path]) == 1
 
     def _is_older_file(self, path: str) -> bool:
         """A time in the future comes from another machine's clock, and not from this job."""
@@ -311,6 +330,7 @@ class ReadWatch:
 
 
 _watches: list[ReadWatch] = []  # that of the loaded job, if it has caches
+_set_by_calls: dict[str, str | None] = {}  # these variables outlast their job
 _listening = ExitStack()
 
 
@@ -343,3 +363,13 @@ def _is_in_getter(frame: FrameType | None) -> bool:
             return True
         frame = frame.f_back
     return False
+
+
+def _is_building(frame: FrameType | None) -> bool:
+    """Whether the user's class is being built, rather than an object within a call."""
+    outermost = ""
+    while frame is not None and (owner := owner_of(frame.f_code.co_filename)) != CALLER:
+        if owner == frame_owners.USER:
+            outermost = frame.f_code.co_name
+        frame = frame.f_back
+    return outermost == "__init__"

@@ -334,7 +334,8 @@ def test_a_run_fails_for_a_dotenv_that_was_sought_elsewhere_if_it_has_a_missed_v
     Path(".env").write_text(f"{name}=large")
     seen = [Notice(notices.NO_DOTENV, ".env"), Notice(notices.VARIABLE, "MODEL", "", "m2")]
     tell = differences.tell
-    with mock.patch.object(differences, "tell", lambda _: tell(one.line() for one in seen)):
+    with monkeypatch.context() as patch:
+        patch.setattr(differences, "tell", lambda _: tell(one.line() for one in seen))
         assert Run(call, [0], notice=seen[0]).has_failed is (name == "MODEL")
     shared = Run(call, [0], share=[".env"])
     assert (len(shared.calls), len(shared.warnings)) == (name == "MODEL", 1)

@@ -269,10 +269,10 @@ def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
 def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
     def call(row):
         subprocess.run(["true", "-H", "Bearer " + "ey.hidden".upper(), "prompt.txt"], check=True)
-        return os.path.exists(os.environ["SERVICE_KEY"]), os.path.exists(os.environ["CREDENTIALS"])
+        return os.path.exists(os.environ["SERVICE_API_KEY"]), os.path.exists(os.environ["CREDENTIALS"])
 
     write("prompt.txt", "old"), write("account.json", "old")
-    monkeypatch.setenv("SERVICE_KEY", "sk-HIDDEN")
+    monkeypatch.setenv("SERVICE_API_KEY", "sk-HIDDEN")
     monkeypatch.setenv("CREDENTIALS", "account.json")
     cached(call)
     assert noted() == {"prompt.txt"}
@@ -412,3 +412,48 @@ def test_of_a_listed_environment_only_the_fields_of_the_settings_count(before, m
     assert not run(LOGIN="1", API_KEY="1", **({"MODEL": before} if before else {}))
     assert not run(LOGIN="2", API_KEY="2")
     assert "the variable `MODEL`;" in run(MODEL="b")[0]
+
+
+class Prompted:
+    def __init__(self):
+        self.prompt = Path("prompts/1.txt").read_text()
+
+    def __call__(self, row):
+        return self.prompt
+
+
+def by_prompt(_row):
+    return [Path("prompts/1.txt").read_text() for _ in range(read_watch.MAX_LOOKS)]
+
+
+@pytest.mark.parametrize(
+    ("function", "rows", "count"),
+    [(by_prompt, [1], 0), (by_prompt, [1, 2], 1), (by_prompt, [(1, "a"), (1, "b")], 1), (Prompted, [1], 1)],
+)
+def test_a_file_is_a_rows_own_only_if_no_other_row_and_no_constructor_reads_it(function, rows, count):
+    write("prompts/1.txt", "old")
+    cached(function, rows)
+    assert len(noted()) == count
+
+
+def test_a_variable_that_an_earlier_job_has_filled_in_is_not_the_users(monkeypatch):
+    load = in_library("os.getenv('FILLED') or os.environ.update(FILLED='1')")
+    for _ in "12":
+        monkeypatch.setenv("FILLED", "")  # so that it is restored
+        monkeypatch.delenv("FILLED")
+        for rows in ([1], [1, 2]):
+            assert not cached(lambda row: (load(), os.getenv("FILLED")), rows).warnings
+
+
+@pytest.mark.parametrize("form", ["model_key: {}", 'Reply with this key: "{}"', "PROMPT_KEY"])
+def test_a_mere_key_is_a_setting_unless_its_value_looks_issued(form, monkeypatch):
+    def warns(value):
+        write("answer_key.csv", form.format(value))
+        monkeypatch.setenv(form, value)
+        return bool(
+            cached(lambda row: (Path("answer_key.csv").read_text(), os.getenv("PROMPT_KEY"))).warnings
+        )
+
+    assert [warns("summary_prompt_v1"), warns("summary_prompt_v2")] == [False, True]
+    LocalCaches(".ringreduce").remove("c")
+    assert [warns("sk-a81Hx0Tq7LmZ4w9B"), warns("sk-Zw4Lm7qT0xH18a2C")] == [False, False]
