@@ -25,6 +25,7 @@ from dataclasses import replace
 from hashlib import blake2b
 from typing import NamedTuple
 
+from mapreduce.engines.kept.changed_reads import lacked_tags
 from mapreduce.system.plain_text import plain, seconds_text
 from mapreduce.tasks.caching.cached import EDIT_DIGITS, Cached
 from mapreduce.tasks.caching.notes import (
@@ -41,7 +42,7 @@ from mapreduce.tasks.caching.notes import (
     note,
     noted,
 )
-from mapreduce.tasks.caching.reads import FILE, VARIABLE
+from mapreduce.tasks.caching.reads import FILE, VARIABLE, has_tag
 from mapreduce.tasks.caching.result_entries import Stored, Summary
 
 __all__ = [
@@ -243,7 +244,13 @@ def _is_trial(lineage: Sequence[Stored]) -> bool:
 def _glimpse(lineage: Sequence[Stored], now_ns: int) -> str:
     """Versions of earlier releases have no sample. The longest is the least likely to be an empty answer."""
     age = f"stored {seconds_text(max(1.0, (now_ns - _newest_ns(lineage)) / 1e9))} ago"
-    samples = [words[0] for words in noted(max(lineage, key=lambda one: one.rows).ingredients, SAMPLE)]
+    largest = max(lineage, key=lambda one: one.rows)
+    lacked = lacked_tags(largest)
+    samples = [
+        text
+        for text, *tags in noted(largest.ingredients, SAMPLE)
+        if not has_tag(bytes.fromhex("".join(tags)), lacked)
+    ]
     return f"({age}, such as {plain(max(samples, key=len))})" if samples else f"({age})"
 
 

@@ -50,7 +50,7 @@ from mapreduce.tasks.caching.result_entries import Stored
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.noticing.notices import Notice
 
-__all__ = ["ALL_WORK", "Lack", "UsersSide", "lacks_in"]
+__all__ = ["ALL_WORK", "Lack", "UsersSide", "lacked_tags", "lacks_in"]
 
 ALL_WORK = ""
 
@@ -95,6 +95,11 @@ def lacks_in(stored: Stored, work: str = ALL_WORK) -> Iterator[Lack]:
         yield lack._replace(
             is_mended=any(lack.mended_note(one) in stored.ingredients for one in (work, ALL_WORK))
         )
+
+
+def lacked_tags(stored: Stored) -> set[bytes]:
+    """Return the tags of the results that are no example of their version."""
+    return {lack.read.tag for lack in lacks_in(stored)}
 
 
 class UsersSide:

@@ -86,7 +86,7 @@ class _Shared:
         self.columns = Columns()  # of the rows that were computed here
         self.notes = list(cached.notes)  # they wait for the next result
         self.has_looked_up = self.has_called = False
-        self.wants_sample = not cached.stored_notes
+        self.wants_sample = not cached.stored_notes or bool(cached.refused_tags)
         self.noted: set[Read] = set()
 
 
@@ -377,9 +377,8 @@ class CachedCalls:
     def _note_sample(self, pickled: bytes) -> None:
         self._shared.wants_sample = False
         result = self._opened(pickled)
-        self._shared.notes.append(
-            note(SAMPLE, short_repr(bool(result) if self._method == "filter" else result))
-        )
+        text = short_repr(bool(result) if self._method == "filter" else result)
+        self._shared.notes.append(note(SAMPLE, text, self._trailer.hex()))
 
     def _entries(self, keys: list[bytes], results: Iterator[Any]) -> list[bytes]:
         """Return a pickle for each key; see the module's table."""

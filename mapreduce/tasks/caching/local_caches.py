@@ -11,7 +11,7 @@ from __future__ import annotations
 import fcntl
 import os
 import shutil
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import TypeVar
 from urllib.parse import quote, unquote
@@ -108,7 +108,9 @@ class LocalCaches:
         with self.opened(name) as folder, self._locked(name, "sealer", fcntl.LOCK_EX), self._explained():
             write_table(folder, entries_of_notes(version, notes))
 
-    def some_results(self, name: str, version: bytes, count: int) -> list[bytes]:
+    def some_results(
+        self, name: str, version: bytes, count: int, without: Collection[bytes] = ()
+    ) -> list[bytes]:
         """Return the pickles of up to so many results of a version."""
         found: list[bytes] = []
         with self.settled(name) as folder, self._explained():
@@ -119,7 +121,7 @@ class LocalCaches:
                 *(LogReader(path).entries() for path in logs),
             ):
                 with suppress(DamagedTable):
-                    found += first_results(entries, version, count - len(found))
+                    found += first_results(entries, version, count - len(found), without)
         return found
 
     def turn(

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from itertools import islice
 from typing import NamedTuple
 
 from xxhash import xxh3_128_digest
 
 from mapreduce.tasks.caching.notes import is_note
+from mapreduce.tasks.caching.reads import has_tag
 
 __all__ = [
     "INGREDIENTS_KEY",
@@ -81,10 +82,13 @@ def entries_of_notes(version: bytes, notes: Iterable[str]) -> list[Entry]:
     return [entry_of(INGREDIENTS_KEY, version, 0, text.encode()), entry_of(_NO_ROW, version, 0, REPLACED)]
 
 
-def first_results(entries: Iterable[Entry], version: bytes, count: int) -> list[bytes]:
-    """Return the first results of one version."""
+def first_results(
+    entries: Iterable[Entry], version: bytes, count: int, without: Collection[bytes] = ()
+) -> list[bytes]:
+    """Return the first results of one version that have none of these tags."""
     rows = (one for one in entries if one.version == version and one.key != INGREDIENTS_KEY)
-    return list(islice((one.result for one in rows if one.result != REPLACED), count))
+    results = (one.result for one in rows if one.result != REPLACED and not has_tag(one.result, without))
+    return list(islice(results, count))
 
 
 def is_sound(entry: Entry) -> bool:

@@ -14,7 +14,7 @@ import posix
 import sqlite3
 import threading
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple, Protocol
 from weakref import WeakSet
@@ -78,8 +78,10 @@ class Caches(Protocol):
     def add_notes(self, name: str, version: bytes, notes: Iterable[str]) -> None:
         """Add notes to a version that has results."""
 
-    def some_results(self, name: str, version: bytes, count: int) -> list[bytes]:
-        """Return the pickles of up to so many results of a version."""
+    def some_results(
+        self, name: str, version: bytes, count: int, without: Collection[bytes] = ()
+    ) -> list[bytes]:
+        """Return the pickles of up to so many results of a version, `without` those that have such a tag."""
 
     def remove(self, name: str) -> None:
         """Remove a cache, if there is one."""

@@ -60,13 +60,14 @@ def print_results(name: str, places: Sequence[Place], *, as_json: bool) -> None:
 
 
 def _versions_with_results(name: str, place: Place) -> Iterator[_Row]:
+    from mapreduce.engines.kept.changed_reads import lacked_tags
     from mapreduce.tasks.caching.projects import others_of
     from mapreduce.tasks.caching.result_texts import text_of
 
     summary = place.caches.settle(name)
     versions = () if summary is None else summary.versions
     for stored in versions:
-        results = place.caches.some_results(name, stored.version, SHOWN_RESULTS)
+        results = place.caches.some_results(name, stored.version, SHOWN_RESULTS, lacked_tags(stored))
         texts = [text_of(result) for result in results]
         yield _version_row(stored, versions[0]) | {"projects": others_of([stored], ""), "results": texts}
 

@@ -133,7 +133,9 @@ class RingCaches:
             if tables := RingTables.found(client, name):
                 tables.put(write_table(scratch, entries_of_notes(version, notes)))
 
-    def some_results(self, name: str, version: bytes, count: int) -> list[bytes]:
+    def some_results(
+        self, name: str, version: bytes, count: int, without: Collection[bytes] = ()
+    ) -> list[bytes]:
         """Return the pickles of up to so many results of a version. The smallest tables are fetched first."""
         found: list[bytes] = []
         with self._connect() as client, WorkDirectory() as scratch:
@@ -143,7 +145,7 @@ class RingCaches:
                 if len(found) < count:
                     with suppress(DamagedTable, FileLost):
                         entries = entries_of([tables.fetch(entry, scratch)])
-                        found += first_results(entries, version, count - len(found))
+                        found += first_results(entries, version, count - len(found), without)
         return found
 
     def remove(self, name: str) -> None:

@@ -212,7 +212,9 @@ def take(
 
     first = _first_node(node)
     work = Groundwork(session, [node], pickled=pickled, feeds_job=feeds_job, stops_behind=first)
-    with one_action(count if feeds_job else 0), work, holding_none_warnings() as counts:
+    limit = count if feeds_job else 0
+    computes_all = bool(cached_stages([first]))  # a shuffle follows the cache
+    with one_action(None if computes_all else limit), work, holding_none_warnings() as counts:
         window = Window(0, 1) if isinstance(first, Read) and not reads_stdin([first]) else None
         if window is not None and (cached_stages([node]) or _overlaps_on_files(node)):
             found = _tried_rows(session, work, node, count, opens_pickles=pickled or session.pickled)

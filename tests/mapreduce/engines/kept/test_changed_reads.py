@@ -11,6 +11,7 @@ import ringreduce as rr
 
 from mapreduce.engines.kept import cache_use
 from mapreduce.engines.kept.cached_runs import run_with_caches
+from mapreduce.engines.kept.changed_reads import lacked_tags
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.environment import Environment
 from mapreduce.system import difference_rule
@@ -350,3 +351,13 @@ def test_a_detached_script_that_lacks_a_variable_as_its_workers_do_computes_thei
     assert [one.subject for one in heard] == ["MODEL", "MODEL"]
     monkeypatch.setenv("MODEL", "large")
     assert Run(ask, [0], **SENT).calls == [0]
+
+
+def test_a_result_that_lacked_something_is_no_example():
+    lacking([0], "the peer's long name")
+    Run(ask, [0], model="large", **SENT)
+    assert "such as ('large', None)" in Run(lambda row: ask(row)[0], [0], **SENT).warnings[0]
+    caches = LocalCaches("../ring")
+    stored = caches.settle("c").versions[-1]
+    (shown,) = caches.some_results("c", stored.version, 3, lacked_tags(stored))
+    assert b"large" in shown

@@ -164,3 +164,10 @@ def test_a_look_does_not_turn_a_version_of_an_earlier_release_into_a_trial():
     for version, is_trial in ((b"v" * 16, False), (b"w" * 16, True)):
         cached = accepted_edits.decided(Cached("c", version=version), summary, {}, 0, is_trial=True)
         assert (note(TRIAL) in cached.notes) is is_trial
+
+
+@pytest.mark.usefixtures("_terminal")
+def test_a_look_behind_a_shuffle_is_a_full_run_but_one_behind_a_limit_is_not():
+    label(MANY)
+    assert waited_s(label(MANY, "b", act=lambda rows: rows.limit(3).take(1))) == 0
+    assert waited_s(label(MANY, "c", act=lambda rows: rows.map(str).distinct().take(1))) == 15
