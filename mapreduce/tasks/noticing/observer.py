@@ -313,8 +313,10 @@ class Observer:
 
     def _note_dotenv(self, path: str) -> None:
         """`load_dotenv()` searches above its caller's file, and on a peer that is not the user's project."""
+        if os.path.lexists(path) or os.path.lexists(notices.DOTENV):  # the latter is shared
+            return
         asker = self._asker()
-        if self._counts(asker) and asker.called.startswith("dotenv") and not os.path.lexists(path):
+        if self._counts(asker) and asker.called.startswith("dotenv"):
             self._scope.keep(notices.NO_DOTENV, notices.DOTENV)
 
     def _note_sought_program(self, name: str) -> None:

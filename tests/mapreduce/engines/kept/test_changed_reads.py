@@ -361,3 +361,9 @@ def test_a_result_that_lacked_something_is_no_example():
     stored = caches.settle("c").versions[-1]
     (shown,) = caches.some_results("c", stored.version, 3, lacked_tags(stored))
     assert b"large" in shown
+
+
+def test_a_shared_dotenv_is_not_missed_although_the_search_begins_elsewhere():
+    find = in_library("os.path.exists('/no/such/.env')", "dotenv.main")
+    Path(".env").write_text("MODEL=large")
+    assert not any(Run(lambda row: find(), [0], share=[".env"]).warnings for _ in "12")
