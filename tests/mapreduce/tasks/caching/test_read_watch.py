@@ -269,10 +269,10 @@ def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
 def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
     def call(row):
         subprocess.run(["true", "-H", "Bearer " + "ey.hidden".upper(), "prompt.txt"], check=True)
-        return os.path.exists(os.environ["SERVICE_KEY"]), os.path.exists(os.environ["CREDENTIALS"])
+        return os.path.exists(os.environ["SERVICE_API_KEY"]), os.path.exists(os.environ["CREDENTIALS"])
 
     write("prompt.txt", "old"), write("account.json", "old")
-    monkeypatch.setenv("SERVICE_KEY", "sk-HIDDEN")
+    monkeypatch.setenv("SERVICE_API_KEY", "sk-HIDDEN")
     monkeypatch.setenv("CREDENTIALS", "account.json")
     cached(call)
     assert noted() == {"prompt.txt"}
@@ -340,10 +340,10 @@ def test_the_store_gives_the_watch_no_work_for_each_row(monkeypatch):
     assert len(asked) < 100
 
 
-def in_library(expression):
+def in_library(expression, module="some_library", parameters=""):
     """Return a function that seems to be an installed package's."""
     file = os.path.join(sysconfig.get_path("purelib"), "some_library.py")
-    return eval(compile(f"lambda: {expression}", file, "eval"), {"os": os, "__name__": "some_library"})
+    return eval(compile(f"lambda {parameters}: {expression}", file, "eval"), {"os": os, "__name__": module})
 
 
 def test_each_cache_of_a_job_notes_a_variable_that_both_read():
@@ -388,3 +388,72 @@ def test_a_version_with_many_notes_gets_no_more(monkeypatch):
     for row in (1, 2):
         cached(lambda row: os.getenv(f"V{row}"), [row])
     assert noted() == {"V1"}
+
+
+class Source:
+    """As in pydantic-settings."""
+
+    case_sensitive = False
+    settings_cls = type("Settings", (), {"model_fields": {"model": None, "api_key": None}})
+    load = in_library("{k.lower(): v for k, v in os.environ.items()}", "pydantic_settings.env", "self")
+
+    def _extract_field_info(self, _field, name):
+        return [(name, name, False)]
+
+
+@pytest.mark.parametrize("before", ["a", None])
+def test_of_a_listed_environment_only_the_fields_of_the_settings_count(before, monkeypatch):
+    def run(**variables):
+        for name, value in variables.items():
+            monkeypatch.setenv(name, value)
+        return cached(lambda row: Source().load().get("model")).warnings
+
+    monkeypatch.delenv("MODEL", raising=False)
+    assert not run(LOGIN="1", API_KEY="1", **({"MODEL": before} if before else {}))
+    assert not run(LOGIN="2", API_KEY="2")
+    assert "the variable `MODEL`;" in run(MODEL="b")[0]
+
+
+class Prompted:
+    def __init__(self):
+        self.prompt = Path("prompts/1.txt").read_text()
+
+    def __call__(self, row):
+        return self.prompt
+
+
+def by_prompt(_row):
+    return [Path("prompts/1.txt").read_text() for _ in range(read_watch.MAX_LOOKS)]
+
+
+@pytest.mark.parametrize(
+    ("function", "rows", "count"),
+    [(by_prompt, [1], 0), (by_prompt, [1, 2], 1), (by_prompt, [(1, "a"), (1, "b")], 1), (Prompted, [1], 1)],
+)
+def test_a_file_is_a_rows_own_only_if_no_other_row_and_no_constructor_reads_it(function, rows, count):
+    write("prompts/1.txt", "old")
+    cached(function, rows)
+    assert len(noted()) == count
+
+
+def test_a_variable_that_an_earlier_job_has_filled_in_is_not_the_users(monkeypatch):
+    load = in_library("os.getenv('FILLED') or os.environ.update(FILLED='1')")
+    for _ in "12":
+        monkeypatch.setenv("FILLED", "")  # so that it is restored
+        monkeypatch.delenv("FILLED")
+        for rows in ([1], [1, 2]):
+            assert not cached(lambda row: (load(), os.getenv("FILLED")), rows).warnings
+
+
+@pytest.mark.parametrize("form", ["model_key: {}", 'Reply with this key: "{}"', "PROMPT_KEY"])
+def test_a_mere_key_is_a_setting_unless_its_value_looks_issued(form, monkeypatch):
+    def warns(value):
+        write("answer_key.csv", form.format(value))
+        monkeypatch.setenv(form, value)
+        return bool(
+            cached(lambda row: (Path("answer_key.csv").read_text(), os.getenv("PROMPT_KEY"))).warnings
+        )
+
+    assert [warns("summary_prompt_v1"), warns("summary_prompt_v2")] == [False, True]
+    LocalCaches(".ringreduce").remove("c")
+    assert [warns("sk-a81Hx0Tq7LmZ4w9B"), warns("sk-Zw4Lm7qT0xH18a2C")] == [False, False]
