@@ -20,11 +20,14 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
+from tools.release.compat.releases import COMMITS, PREVIOUS
 from tools.release.environments import ROOT
 
 LOGS = ROOT / "build" / "release"
 _PYTHON = (sys.executable, "-m")
 _PYTEST = (*_PYTHON, "pytest", "-q", "-n", "2", "--dist", "loadfile", "--durations", "20")
+# It uses one core, and fails by itself before 20 minutes have passed.
+_MUTANTS = ("mutants", "--since", COMMITS[PREVIOUS], "--strict", "--count", "40")
 # These depend on the C API, frames, forks or audit events, or show whole jobs. The gate has the others.
 _ON_NEWEST_PYTHON = (
     "tests/mapreduce/engines/kept",
@@ -47,6 +50,7 @@ PARTS: Mapping[str, Sequence[str]] = {
     "gate": ("bash", ".ci/run"),
     "tests": (*_PYTEST, "-m", "slow and not gate and not thorough"),
     "answers": (*_PYTHON, "tools.release.compat", "answers"),
+    "mutants": (*_PYTHON, "tools.simulation", *_MUTANTS),
     "packages": (*_PYTHON, "tools.release"),
     "newest": ("bash", ".ci/newest-python", "-m", "not slow or gate", *_ON_NEWEST_PYTHON),
     "spark": (*_PYTHON, "tools.checks.engines", "spark"),

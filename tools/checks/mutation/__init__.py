@@ -7,4 +7,6 @@ Bugs are drawn from given modules, the safety core (`core`), or the lines change
 `rounds` tries all bugs, first on the tests that are nearest to them, in the end on the simulator; `trial`
 tries one. Which tests enter a function `nearness` knows from a traced run of each test file (`reach`).
 `resident` keeps tests ready.
+
+The release check runs `strict`: it draws a `sample`, and tries each bug on `whole_files`, without a trace.
 """

@@ -9,12 +9,14 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from tools.checks.mutation import strict
 from tools.checks.mutation.bugs import Bug, BugError, drawn, from_patch
 from tools.checks.mutation.core import safety_core
 from tools.checks.mutation.history import changed_lines, related_tests
 from tools.checks.mutation.nearness import Distance, Selection
 from tools.checks.mutation.resident import CannotTest
 from tools.checks.mutation.rounds import verdicts
+from tools.checks.mutation.sample import sampled
 from tools.checks.mutation.trial import Budget, Verdict
 
 __all__ = ["add_options", "run"]
@@ -33,6 +35,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--since", metavar="COMMIT", help="only lines changed since then, and only quick tests near them"
+    )
+    parser.add_argument(
+        "--strict", action="store_true", help="with --since: exit with 1 unless each survivor has a reason"
+    )
+    parser.add_argument(
+        "--limit-s", type=_positive, default=1140, metavar="S", help="--strict fails after so long; 1140"
     )
     parser.add_argument("--seed", type=int, default=0, help="draws the bugs; 0")
     parser.add_argument("--count", type=_positive, default=20, metavar="N", help="how many bugs; 20")
@@ -67,8 +75,10 @@ def run(parsed: argparse.Namespace, root: Path = ROOT) -> int:
         root: the project's directory.
 
     Returns:
-        The exit code: 1 if fewer than `--at-least` were noticed, 2 for bad usage, else 0.
+        The exit code: 1 if fewer than `--at-least` were noticed or `--strict` fails, 2 for bad usage, else 0.
     """
+    if parsed.strict:
+        return _run_strict(parsed, root)
     if missing := [str(path) for path in parsed.tests if not (root / path).exists()]:
         print(f"--tests: no such file or folder: {', '.join(missing)}", file=sys.stderr)
         return 2
@@ -81,8 +91,7 @@ def run(parsed: argparse.Namespace, root: Path = ROOT) -> int:
         print(error, file=sys.stderr)
         return 2
     if parsed.list:
-        for bug in bugs:
-            print(f"{bug.name}: {bug.what}\n{bug.diff}")
+        _list(bugs)
         return 0
     known: list[Verdict] = []
     began = time.monotonic()
@@ -109,6 +118,34 @@ def run(parsed: argparse.Namespace, root: Path = ROOT) -> int:
     if len(known) < len(bugs):
         return INTERRUPTED
     return 1 if parsed.at_least is not None and noticed < parsed.at_least else 0
+
+
+def _run_strict(parsed: argparse.Namespace, root: Path) -> int:
+    deadline = time.monotonic() + parsed.limit_s
+    others = (parsed.patch, parsed.tests, parsed.save, parsed.json, parsed.gate, parsed.wide, parsed.seeds)
+    if parsed.since is None or any(others) or parsed.at_least is not None:
+        print("--strict needs --since, and takes --seed, --count, --jobs, --limit-s, --list", file=sys.stderr)
+        return 2
+    try:
+        lines = changed_lines(root, parsed.since)
+        if named := {module for name in parsed.modules for module in _modules(root, name)}:
+            lines = {module: lines[module] for module in named.intersection(lines)}
+        sample = sampled(root, lines, parsed.count, parsed.seed)
+        if parsed.list:
+            _list([planted.bug for planted in sample])
+            return 0
+        return 0 if strict.check(root, parsed.since, sample, jobs=parsed.jobs, deadline=deadline) else 1
+    except BugError as error:
+        print(error, file=sys.stderr)
+        return 2
+    except KeyboardInterrupt:
+        print("interrupted", file=sys.stderr)
+        return INTERRUPTED
+
+
+def _list(bugs: Sequence[Bug]) -> None:
+    for bug in bugs:
+        print(f"{bug.name}: {bug.what}\n{bug.diff}")
 
 
 def _draw(parsed: argparse.Namespace, root: Path) -> list[Bug]:

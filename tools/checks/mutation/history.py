@@ -14,7 +14,7 @@ from pathlib import Path
 from tools.checks.mutation.bugs import BugError
 from tools.checks.mutation.reach import PACKAGES
 
-__all__ = ["changed_lines", "related_tests"]
+__all__ = ["changed_lines", "changed_tests", "related_tests", "tests_of_line"]
 
 _MAX_RELATED_FILES = 4  # for each module; every one costs a traced run
 _HUNK = re.compile(r"^@@ \S+ \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
@@ -60,6 +60,22 @@ def related_tests(root: Path, commit: str, modules: Iterable[str]) -> set[str]:
                     weights[file] += 1 / len(paths)  # a sweeping commit says little about any two files
         related.update(sorted(weights, key=weights.__getitem__, reverse=True)[:_MAX_RELATED_FILES])
     return related
+
+
+def changed_tests(root: Path, commit: str) -> set[str]:
+    """Return the test files that are new or edited since a commit."""
+    edited = _git(root, "diff", "--name-only", commit, "--", "tests").splitlines()
+    return set(_test_files(root, edited + _untracked(root, "tests")))
+
+
+def tests_of_line(root: Path, commit: str, module: str, line: int) -> list[str]:
+    """Return the test files that were committed together with a line, if that was after `commit`."""
+    if _untracked(root, module):
+        return []
+    blamed = _git(root, "blame", "-l", "-s", f"-L{line},{line}", f"^{commit}", "--", module).split()[0]
+    if blamed.startswith("^") or not blamed.strip("0"):  # older, or uncommitted
+        return []
+    return _test_files(root, _git(root, "show", "--name-only", "--format=", blamed).splitlines())
 
 
 def _test_files(root: Path, paths: Iterable[str]) -> list[str]:

@@ -8,7 +8,8 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -37,7 +38,10 @@ class Tree:
 
     def __init__(self, root: Path) -> None:
         self._scratch = tempfile.TemporaryDirectory(prefix="ringreduce-bugs-")
-        self.path = Path(self._scratch.name).resolve()
+        self.scratch = Path(self._scratch.name).resolve()
+        self.path = self.scratch / "project"  # tests expect their temporary files outside it
+        self.path.mkdir()
+        self.is_stopped = False
         no_caches = shutil.ignore_patterns("__pycache__", ".*")
         for folder in _FOLDERS:
             if (root / folder).is_dir():
@@ -51,6 +55,7 @@ class Tree:
 
     def stop(self) -> None:
         """Stop what runs here."""
+        self.is_stopped = True
         if (process := self._process) is not None:
             _kill(process)
         if self._resident is not None:
@@ -117,9 +122,14 @@ class Tree:
                 fresh.close()
 
     def run(
-        self, arguments: Sequence[str], cpu_limit_s: float, environment: Mapping[str, str] | None = None
+        self,
+        arguments: Sequence[str],
+        cpu_limit_s: float,
+        environment: Mapping[str, str] | None = None,
+        *,
+        must_end: Callable[[], bool] = bool,
     ) -> Ended:
-        """Run Python in the copy, and import the project from there."""
+        """Run Python in the copy, and import the project from there. `must_end` is asked every second."""
         limits = (str(max(1, int(cpu_limit_s))), str(_MEMORY_KB))
         process = subprocess.Popen(
             ["/bin/sh", "-c", _LIMITED, "sh", *limits, sys.executable, *arguments],
@@ -133,15 +143,18 @@ class Tree:
             start_new_session=True,
         )
         self._process = process
+        deadline = time.monotonic() + WALL_OVER_CPU * cpu_limit_s
         try:
-            output, _ = process.communicate(timeout=WALL_OVER_CPU * cpu_limit_s)
-        except subprocess.TimeoutExpired:
-            _kill(process)
+            while time.monotonic() < deadline and not must_end():
+                with suppress(subprocess.TimeoutExpired):
+                    output, _ = process.communicate(timeout=1)
+                    return Ended(None if process.returncode in _STOPPED else process.returncode, output)
             return Ended(None, "")
         finally:
             _kill(process)
+            assert process.stdout is not None
+            process.stdout.close()
             self._process = None
-        return Ended(None if process.returncode in _STOPPED else process.returncode, output)
 
 
 def _kill(process: subprocess.Popen[str]) -> None:
