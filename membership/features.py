@@ -68,7 +68,7 @@ __all__ = [
     "upgrade_advice",
 ]
 
-RELEASE: Final = "0.13.0"
+RELEASE: Final = "0.14.0"
 LEVEL: Final = 33
 """Of this code."""
 PREVIOUS_LEVEL: Final = 32

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import operator
 import pickle
 import re
 import sys
@@ -72,6 +73,14 @@ def test_stored_steps_keep_their_shares_cuts_and_widths() -> None:
     assert (stage.is_batched, steps["only-rows"].cuts) == (True, "even")
     step = opened((STORED / "0.13.0/jobs/wide.pickle").read_bytes()).steps["only"]
     assert (step.width, step.piece_width, step.split_width) == (48, 24, 16)
+
+
+def test_stored_steps_keep_their_fallback_their_exact_rows_and_what_may_shrink() -> None:
+    step = opened((STORED / "0.14.0/jobs/fallback.pickle").read_bytes()).steps["only"]
+    (stage,) = step.mapper.stages
+    assert (step.is_declared_by_run, step.empty_names, step.exact_rows) == (True, ("seen",), "out")
+    assert stage.call.fallback is operator.is_
+    assert opened((STORED / "0.14.0/jobs/ranked.pickle").read_bytes()).steps["only"].may_shrink
 
 
 def test_a_stored_small_table_still_joins() -> None:

@@ -28,11 +28,13 @@ from tools.release.compat import (
     sample_calls,
     sample_divided,
     sample_edits,
+    sample_fallbacks,
     sample_outputs,
     sample_singles,
     sample_slow_rows,
     sample_suspects,
     sample_trash,
+    sample_values,
 )
 from tools.release.compat.opening import environment, missing, unpack
 from tools.release.compat.releases import SAMPLES, numbers_of, recorded
@@ -42,6 +44,7 @@ from tools.release.compat.sample_formats import (
     absent_formats_of_0_11,
     absent_formats_of_0_12,
     absent_formats_of_0_13,
+    absent_formats_of_0_14,
     keeps_holes,
 )
 
@@ -52,6 +55,7 @@ WITH_DISKS = [path for path in RELEASES if numbers_of(path.name) >= (0, 8)]
 SINCE_0_11 = [path for path in RELEASES if numbers_of(path.name) >= (0, 11)]
 WITH_CALLS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_calls.ARCHIVE}"))
 WITH_EDITS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_edits.ARCHIVE}"))
+WITH_FALLBACKS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_fallbacks.ARCHIVE}"))
 
 
 @pytest.fixture(params=SINCE_0_11, ids=lambda path: path.name)
@@ -81,6 +85,15 @@ def calls(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 def edits(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The unpacked cache of an edited function and its ring, at a time soon after their recording."""
     sample_edits.unpack(request.param, tmp_path)
+    for name, value in environment(tmp_path, ROOT).items():
+        monkeypatch.setenv(name, value)
+    return tmp_path
+
+
+@pytest.fixture(params=WITH_FALLBACKS, ids=lambda path: path.name)
+def fallbacks(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The unpacked notes, sentinels and fallback, at a time soon after their recording."""
+    sample_fallbacks.unpack(request.param, tmp_path)
     for name, value in environment(tmp_path, ROOT).items():
         monkeypatch.setenv(name, value)
     return tmp_path
@@ -155,6 +168,31 @@ def test_a_script_finds_the_edits_that_a_release_has_accepted(edits: Path) -> No
 @pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
 def test_a_ring_goes_on_with_the_dealt_rows_and_the_marked_anchor_of_a_release(edits: Path) -> None:
     assert sample_edits.missing_on_ring(edits) == []
+
+
+def test_the_samples_of_fallbacks_have_each_format_of_0_14(fallbacks: Path) -> None:
+    assert absent_formats_of_0_14(fallbacks) == []
+
+
+def test_no_earlier_format_passes_for_one_of_0_14(tmp_path: Path) -> None:
+    every_format = absent_formats_of_0_14(tmp_path)
+    sample_edits.unpack(SAMPLES / "0.13.0", tmp_path)
+    assert absent_formats_of_0_14(tmp_path) == every_format != []
+
+
+def test_stored_messages_notes_and_tags_read_as_they_were_written(fallbacks: Path) -> None:
+    assert sample_values.missing(fallbacks) == []
+
+
+@pytest.mark.slow
+def test_a_script_finds_the_sentinel_and_the_variable_that_a_release_has_cached(fallbacks: Path) -> None:
+    assert sample_fallbacks.missing_here(fallbacks) == []
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
+def test_a_ring_goes_on_with_the_fallback_and_lists_the_unseen_failure_of_a_release(fallbacks: Path) -> None:
+    assert sample_fallbacks.missing_on_ring(fallbacks) == []
 
 
 def test_stored_tapes_hold_the_result_or_the_input_of_each_row(

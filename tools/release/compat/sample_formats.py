@@ -6,6 +6,7 @@ Peers choose most of these formats by a threshold. If one changes, a recording c
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -16,13 +17,22 @@ from mapreduce.tasks.caching.result_entries import INGREDIENTS_KEY, REPLACED
 from mapreduce.tasks.caching.result_tables import entries_of, version_in_name
 from membership.consensus.vote_format import decode_paged_vote
 from p2p.files.roster import Roster
+from p2p.messages.keys import SPEC_ATTEMPT
+from p2p.messages.specs import unpack_spec
+from p2p.messages.stored import format_of
 from p2p.storage.freed_runs import with_holes_found
-from p2p.storage.segments import Header, read_header
+from p2p.storage.segments import SPEC_STAGE, Header, read_header
 
 HOLE_BLOCK_BYTES = 4_096
 GUARD = "packed-files"
 TAPE_STAGE = 1_024  # of a job's first stage
 NOTES_OF_0_13 = ("accepted", "columns", "method", "redone", "side file", "type")
+NOTES_OF_0_14 = (
+    *("failed", "finished", "full run", "mended", "opened by"),
+    *("read", "sample", "stored by", "trial", "used by"),
+)
+ORIGINS_OF_0_14 = ("library", "needed", "peer", "unnamed", "user", "written")
+_CSV_ROW = re.compile(rb"(\xc7.|[\xd4-\xd8])\x13[\x81-\x8f]\xa2id", re.DOTALL)  # extension 19, with a map
 
 
 def absent_formats(data: Path) -> list[str]:
@@ -103,6 +113,40 @@ def absent_formats_of_0_13(data: Path) -> list[str]:
     return [name for name in is_present if not is_present[name]]
 
 
+def absent_formats_of_0_14(data: Path) -> list[str]:
+    """Return the formats of 0.14.0 of which there is no sample. `sample_values` cannot miss its own."""
+    entries = list(entries_of(map(str, data.glob(".ringreduce/caches/*/*.1.table"))))
+    names = [name for entry in entries if entry.key == INGREDIENTS_KEY for name in json.loads(entry.result)]
+    origins = {words[-1] for words in noted(names, "read")}
+    packed = [*specs_in(data), *map(Path.read_bytes, data.glob("values/spec"))]
+    specs = [unpack_spec(one) for one in packed if format_of(one) >= 15]
+    steps = [step for spec in specs for step in spec.plan.steps]
+    rows = [body for header, body in _segments(data) if SPEC_STAGE < header.stage < TAPE_STAGE]
+    is_present = {
+        **{f"a note of the kind {kind}": bool(noted(names, kind)) for kind in NOTES_OF_0_14},
+        **{f"a read of the origin {origin}": origin in origins for origin in ORIGINS_OF_0_14},
+        "a table that only adds notes": any(entry.key == b"\xff" * 16 for entry in entries),
+        "a result with tags": any(entry.result.endswith(b"!") for entry in entries),
+        "a sentinel in a cache": any(b"_named" in entry.result for entry in entries),
+        "a sentinel in a segment": any(b"_named" in body for body in rows),
+        "a CSV row in a segment": any(_CSV_ROW.search(body) for body in rows),
+        "a spec of format 15": bool(specs),
+        "a job that lists its failure": any(spec.plan.lists_failure for spec in specs),
+        "a step with a fallback": any(step.has_fallback for step in steps),
+        "a step that may merge": any(step.may_merge for step in steps),
+        "a job that checks dealt results": any(b"_checked_result" in spec.code.job for spec in specs),
+        "an unseen failure": any(data.rglob("*.unseen")),
+    }
+    return [name for name in is_present if not is_present[name]]
+
+
+def specs_in(data: Path, job: str = "*") -> Iterator[bytes]:
+    """Yield the packed specs that peers have stored."""
+    for header, body in _segments(data, job):
+        if header.stage == SPEC_STAGE and any(entry.attempt == SPEC_ATTEMPT for entry in header.entries):
+            yield body
+
+
 def tapes_in(data: Path, job: str) -> int:
     """Return how many tapes of a job's first stage are stored."""
     return sum(header.stage == TAPE_STAGE for header in _headers(data, job))
@@ -129,3 +173,10 @@ def _headers(data: Path, job: str = "*") -> Iterator[Header]:
             header = with_holes_found(read_header(file), file.fileno())
         if header is not None:
             yield header
+
+
+def _segments(data: Path, job: str = "*") -> Iterator[tuple[Header, bytes]]:
+    for path in data.rglob(f"segments/{job}/*.seg"):
+        with path.open("rb") as file:
+            header = read_header(file)
+        yield header, path.read_bytes()[header.bytes_before :][: header.size]

@@ -195,6 +195,19 @@ if LEVEL >= 32:  # since 0.13.0
     JOBS["dealt"] = Job(steps=_DEALT)
     JOBS["wide"] = Job(steps={"only": _WIDE})
 
+if LEVEL >= 33:  # since 0.14.0
+    from mapreduce.steps.operations import Top
+
+    _NOTED = replace(_EDITED, stored_notes=3, refused_tags=(b"tag!",), warning="a warning")
+    _FALLING = CachedStage(Call("map", str, fallback=operator.is_), cached=_NOTED)
+    _EXACT = Step(mapper=Chain((_FALLING,)), is_declared_by_run=True, empty_names=("seen",), exact_rows="out")
+    (_TOP,) = steps.top(3, "a").steps.values()
+    assert isinstance(_TOP.operation, Top)
+    _RANKED = replace(_TOP, operation=replace(_TOP.operation, ties=("b",)), may_shrink=True)
+    JOBS["fallback"] = Job(steps={"only": _EXACT})
+    JOBS["merging"] = Job(steps={"only": replace(_JOIN, may_merge=True)})
+    JOBS["ranked"] = Job(steps={"only": _RANKED})
+
 
 def write(directory: Path) -> None:
     """Write a pickle for each job."""
