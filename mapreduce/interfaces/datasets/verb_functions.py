@@ -32,6 +32,7 @@ from mapreduce.tasks.attempts.group_loops import Groups, with_loop
 
 F = TypeVar("F", bound=Callable[..., object])
 PACKED = "#table"
+ONLY_COLUMN = "value"
 _value_of = itemgetter(1)
 # The counters of the running attempt, which identify it, and the numbers for its rows.
 _numbering: list[Any] = [None, None]
@@ -191,6 +192,48 @@ def _pair(row: Any, method: str) -> Any:
     if not isinstance(row, tuple | list) or len(row) != 2:
         raise JobDefinitionError(f"{method} takes pairs (key, value), but a row is {short_repr(row)}")
     return row
+
+
+@stored_by_name()
+@dataclass(frozen=True, slots=True)
+class OfValue:
+    """Applies the user's function to the value of a pair."""
+
+    call: Call
+
+    def __call__(self, row: Any) -> Pair:
+        key, value = _pair(row, "map_values")
+        return key, self.call.prepared()(value)
+
+
+def key_of_pair(row: Any) -> Any:
+    """The key for `group_by_key`."""
+    return _pair(row, "group_by_key")[0]
+
+
+def values_of_pairs(group: tuple[Any, list[Pair]]) -> Pair:
+    """Return (key, values) for a group of pairs."""
+    key, pairs = group
+    return key, [value for _, value in pairs]
+
+
+def as_column(row: Any) -> dict[str, Any]:
+    """Make a row the only column of a table, so that it can be aggregated."""
+    if isinstance(row, dict):
+        raise JobDefinitionError(f"name one of the columns of a row such as {short_repr(row)}")
+    return {ONLY_COLUMN: row}
+
+
+def with_one(row: Any) -> Pair:
+    """Return the pair that counts a row. It must be fit for the `Counter` that the script gets."""
+    try:
+        hash(row)
+    except TypeError:
+        raise JobDefinitionError(
+            f"count_by_value: the row {short_repr(row)} cannot be a key of a Counter; first map it to a "
+            "column's value or a tuple"
+        ) from None
+    return row, 1
 
 
 def by_key(rows: Iterable[Any]) -> Iterator[Pair]:

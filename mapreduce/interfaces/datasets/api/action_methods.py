@@ -195,6 +195,7 @@ class ActionMethods(OutputMethods, Generic[T_co]):
 
         An integer column with missing values gets the dtype `Int64`, because floats would round large
         numbers. A column with values of several types gets `object`, and the rows are then computed twice.
+        Lists become NumPy arrays, and nested dicts get each other's keys, with None; `collect` keeps both.
 
         >>> rr.items([{"id": 1, "name": "Ada"}]).to_pandas()
            id name

@@ -22,7 +22,6 @@ from typing import (
 from mapreduce.interfaces.datasets import verb_functions
 from mapreduce.interfaces.datasets.api import node_building, summaries, verbs
 from mapreduce.interfaces.datasets.api.acting import action
-from mapreduce.interfaces.datasets.api.action_methods import ActionMethods
 from mapreduce.interfaces.datasets.api.lost_order import check_order, shuffled
 from mapreduce.interfaces.datasets.api.node_building import (
     Columns,
@@ -35,6 +34,7 @@ from mapreduce.interfaces.datasets.api.node_building import (
     check_rows,
 )
 from mapreduce.interfaces.datasets.api.other_keywords import with_hints, with_hints_in_methods
+from mapreduce.interfaces.datasets.api.total_methods import TotalMethods
 from mapreduce.interfaces.datasets.columns import known
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Lease, Node, Sorting, United, kept
 from mapreduce.interfaces.datasets.running.rechecking import calling_line
@@ -67,7 +67,7 @@ class _Model(Protocol[T_contra, T_co]):
 
 
 @with_hints_in_methods(RowOptions.__annotations__)
-class Dataset(ActionMethods[T_co]):
+class Dataset(TotalMethods[T_co]):
     """A sequence of rows that is computed in parallel, on demand. Create one with `read` or `items`.
 
     A method that returns a dataset only describes a computation, and leaves this dataset unchanged. An
@@ -164,6 +164,14 @@ class Dataset(ActionMethods[T_co]):
             options: They work as in `map`.
         """
         return self._of_same(node_building.filtered(self._node, f, options))
+
+    def map_values(self: Dataset[tuple[K, V]], f: Callable[[V], U]) -> Dataset[tuple[K, U]]:
+        """Replace each (key, value) pair by `(key, f(value))`. For options such as `cache`, use `map`.
+
+        >>> rr.items([("a", [1, 3])]).map_values(sum).collect()
+        [('a', 4)]
+        """
+        return self._of(verbs.mapped_values(self._node, f))
 
     def select(self, *columns: Columns) -> Dataset[Row]:
         """Keep only these columns of each row, in this order.
@@ -290,6 +298,17 @@ class Dataset(ActionMethods[T_co]):
         check_count("group_by: partitions", partitions)
         node = shuffled(verbs.grouped_by(self._node, key, partitions), self._node, "group_by")
         return self._of(self._naming(node, verbs.key_names("group_by", key)))
+
+    def group_by_key(
+        self: Dataset[tuple[K, V]], *, partitions: int | None = None
+    ) -> Dataset[tuple[K, list[V]]]:
+        """Return `(key, list of values)` for each key of (key, value) pairs, as `group_by` would.
+
+        >>> sorted(rr.items([("a", 1), ("b", 2), ("a", 3)]).group_by_key())
+        [('a', [1, 3]), ('b', [2])]
+        """
+        check_partitions("group_by_key", partitions)
+        return self._of(shuffled(verbs.grouped_by_key(self._node, partitions), self._node, "group_by_key"))
 
     def reduce_by_key(
         self: Dataset[tuple[K, V]], f: Callable[[V, V], V], *, partitions: int | None = None

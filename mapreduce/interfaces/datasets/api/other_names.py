@@ -51,7 +51,6 @@ _NAMES_OF_ADVICE = {
     "`sort(key, reverse=…)`, in which None is least": "order_by orderBy sort_values sortBy",
     "`distinct(key)`": "drop_duplicates dropDuplicates unique",
     "`aggregate({'total': ('sum', column)}, by=…)`, or `group_by(key)` for the rows": "agg groupby groupBy",
-    "`aggregate({'result': (function, column)})`, as with 'sum' or 'mean'": "max mean min sum",
     "`aggregate({'count': 'count'}, by=column)`, which counts None too": "value_counts",
     "`aggregate({'different': ('count_distinct', column)})`": "nunique",
     "`to_pandas()` and its method if the rows fit in memory, or `group_tables(f, by=…)` for groups": (
@@ -84,7 +83,7 @@ _NAMES_OF_ADVICE = {
     "`map_batches(lambda rows: [rows], size=10**9)`": "glom",
     "`map(f).count()`": "foreach",
     "`map(lambda key, value: key)`": "keys",
-    "`map(lambda key, value: (key, f(value)))`": "mapValues",
+    "`map_values(f)`": "mapValues",
     "`flat_map(lambda key, value: [(key, one) for one in f(value)])`": "flatMapValues",
     "`flat_map(lambda rows: list(rows))`": "flatten",
     "`map(lambda row: (f(row), row))`": "keyBy",
@@ -95,10 +94,12 @@ _NAMES_OF_ADVICE = {
     "`reduce_by_key(f)`, which takes no zero value": "foldByKey",
     "`dict(dataset.reduce_by_key(f))`": "reduceByKeyLocally",
     "`map(…)` to (key, partial result), then `reduce_by_key(f)`": "aggregateByKey combineByKey foldby",
-    "`group(lambda key, values: [(key, list(values))])`": "groupByKey",
-    "`map(lambda row: (row, 1)).reduce_by_key(operator.add)`": "frequencies",
-    "`dict(dataset.map(lambda row: (row, 1)).reduce_by_key(operator.add))`": "countByValue",
-    "`dict(dataset.map(lambda key, value: (key, 1)).reduce_by_key(operator.add))`": "countByKey",
+    "`group_by_key()`": "groupByKey",
+    "`count_by_value()`, or `map(lambda row: (row, 1)).reduce_by_key(operator.add)` for a dataset": (
+        "frequencies"
+    ),
+    "`count_by_value()`": "countByValue",
+    "`map(lambda key, value: key).count_by_value()`": "countByKey",
     "`distinct().count()`": "countApproxDistinct",
     "`reduce(f)`, which takes no zero value": "fold treeReduce",
     "`map(…)` to partial results, then `reduce(f)`": "reduction treeAggregate",

@@ -254,6 +254,20 @@ def grouped_by(parent: Node, key: Key, partitions: int | None) -> Node:
     return _shuffled(keyed, "group_by", reducer=of_tasks.listed, partitions=partitions)
 
 
+def grouped_by_key(parent: Node, partitions: int | None) -> Node:
+    """See `Dataset.group_by_key`."""
+    keying = of_tasks.Keyed(Call("group_by_key", of_tasks.key_of_pair, is_ours=True), "group")
+    keyed = own(parent, "map", keying, "group_by_key()")
+    groups = _shuffled(keyed, "group_by_key", reducer=of_tasks.listed, partitions=partitions)
+    return own(groups, "map", of_tasks.values_of_pairs, "values()")
+
+
+def mapped_values(parent: Node, function: Callable[[Any], Any]) -> Node:
+    """See `Dataset.map_values`."""
+    call = Call.of("map_values", function, unpacks=False)
+    return _users(parent, "map", of_tasks.OfValue(call), call)
+
+
 def reduced_by_key(parent: Node, function: Callable[[Any, Any], Any], partitions: int | None) -> Node:
     """See `Dataset.reduce_by_key`."""
     call = Call.of_two("reduce_by_key", function)

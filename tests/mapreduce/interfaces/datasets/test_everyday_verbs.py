@@ -1,0 +1,144 @@
+"""Totals and the verbs of pairs give what plain Python gives."""
+
+import math
+import random
+from collections import Counter
+from fractions import Fraction
+
+import pytest
+import ringreduce as rr
+
+# Many of them are equal, though their types differ.
+KEYS = [0, 0.0, False, 1, 1.0, True, None, "1", b"1", "", (1, "a"), (1.0, "a"), frozenset({1}), 2**70]
+
+
+@pytest.fixture
+def inline():
+    with rr.session(inline=True):
+        yield
+
+
+def some_numbers(chance):
+    draws = [
+        lambda: chance.randrange(-9, 9),
+        lambda: chance.uniform(-1e9, 1e9),
+        lambda: None,
+    ]
+    kinds = chance.sample(draws, chance.randint(1, 3))
+    return [chance.choice(kinds)() for _ in range(chance.choice([0, 1, 5, 60]))]
+
+
+def plain_totals(numbers):
+    values = [number for number in numbers if number is not None]
+    if not values:
+        return 0, None, None, None
+    total = sum(map(Fraction, values))
+    return float(total), min(values), max(values), pytest.approx(float(total / len(values)), rel=1e-15)
+
+
+def totals(dataset, *column):
+    return dataset.sum(*column), dataset.min(*column), dataset.max(*column), dataset.mean(*column)
+
+
+def some_pairs(chance):
+    return [(chance.choice(KEYS), number) for number in range(chance.choice([0, 3, 80]))]
+
+
+def check_totals(chance):
+    numbers = some_numbers(chance)
+    per_task = chance.choice([7, 100])
+    assert totals(rr.items(numbers, per_task=per_task)) == plain_totals(numbers)
+    rows = [{"n": number, "other": "a"} for number in numbers]
+    assert totals(rr.items(rows, per_task=per_task), "n") == plain_totals(numbers)
+
+
+def check_pairs(chance):
+    pairs = some_pairs(chance)
+    dataset = rr.items(pairs, per_task=7)
+    groups = {}
+    for key, value in pairs:
+        groups.setdefault(key, []).append(value)
+    found = dataset.group_by_key(partitions=chance.choice([None, 3])).collect()
+    assert sorted(map(repr, found)) == sorted(
+        map(repr, groups.items())
+    )  # so each key is the first of its kind
+    assert dataset.map_values(str).collect() == [(key, str(value)) for key, value in pairs]
+    counts = dataset.map(lambda key, _: key).count_by_value()
+    assert type(counts) is Counter
+    assert sorted(map(repr, counts.items())) == sorted(map(repr, Counter(key for key, _ in pairs).items()))
+
+
+@pytest.mark.parametrize("seed", range(16))
+def test_totals_leave_out_none_and_equal_those_of_plain_python(seed, inline):
+    check_totals(random.Random(seed))
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_equal_keys_are_one_key_as_in_a_dict(seed, inline):
+    check_pairs(random.Random(seed))
+
+
+@pytest.mark.slow
+@pytest.mark.gate
+def test_a_ring_gives_the_same(shared_ring):
+    with rr.session(on=shared_ring):
+        for seed in (0, 5):
+            check_totals(random.Random(seed))
+            check_pairs(random.Random(seed))
+
+
+def test_a_total_keeps_the_type_of_its_values(inline):
+    assert repr(rr.items([2**70, 1]).sum()) == repr(2**70 + 1)
+    assert repr(rr.items([0.0]).sum()) == "0.0"
+    assert rr.items([(1, "b"), (2, "a")]).max() == (2, "a")
+    assert rr.items(["b", None, "a"]).min() == "a"
+    assert rr.items([math.nan, 1.0]).max() == 1.0
+
+
+def test_the_totals_of_a_csv_column_are_those_of_its_numbers(inline, tmp_path):
+    (tmp_path / "a.csv").write_text("n,name\n9,a\n,b\n10,c\n")
+    assert totals(rr.read_csv(tmp_path / "a.csv"), "n") == (19, 9, 10, 9.5)
+
+
+def test_map_values_passes_a_tuple_whole_and_builds_a_class(inline):
+    class Longer:
+        def __call__(self, value):
+            return len(value) + 1
+
+    assert rr.items([("a", (1, 2))]).map_values(Longer).collect() == [("a", 3)]
+
+
+def test_a_function_of_values_with_state_gets_its_file_whole(tmp_path):
+    seen = set()
+
+    def is_new(value):
+        was_seen = value in seen
+        seen.add(value)
+        return not was_seen
+
+    (tmp_path / "a").write_text("a b\n" * 3000)
+    pairs = rr.read(tmp_path / "a").map(str.split)
+    assert "in 1 task (whole files" in pairs.map_values(is_new).explain()
+
+
+@pytest.mark.parametrize(
+    ("program", "message"),
+    [
+        (lambda rows: rows.sum(), "name one of the columns of a row such as"),
+        (lambda rows: rows.max("m"), "no column 'm'"),
+        (lambda rows: rows.mean(len), "expected the name of a column"),
+        (lambda rows: rows.count_by_value(), "cannot be a key of a Counter"),
+        (lambda rows: rows.group_by_key().collect(), "group_by_key takes pairs"),
+        (lambda rows: rows.group_by_key(partitions=0), "group_by_key: partitions=0"),
+        (lambda rows: rows.map_values(str).collect(), "map_values takes pairs"),
+        (lambda rows: rows.map_values(divmod), "must take one argument"),
+    ],
+)
+def test_a_mistake_is_named(program, message, inline):
+    with pytest.raises(rr.JobDefinitionError, match=message):
+        program(rr.items([{"n": 1, "o": 2}]))
+
+
+def test_a_key_of_max_leads_to_a_sort():
+    with pytest.raises(TypeError, match=r"use sort\(key, reverse=True\).take\(1\)"):
+        rr.items([1]).max(key=abs)
