@@ -25,7 +25,7 @@ from dataclasses import replace
 from hashlib import blake2b
 from typing import NamedTuple
 
-from mapreduce.engines.kept.changed_reads import lacked_tags
+from mapreduce.engines.kept.noted_lacks import lacked_tags
 from mapreduce.system.plain_text import plain, seconds_text
 from mapreduce.tasks.caching.cached import EDIT_DIGITS, Cached
 from mapreduce.tasks.caching.notes import (

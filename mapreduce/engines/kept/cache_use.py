@@ -20,7 +20,8 @@ from dataclasses import dataclass, replace
 from mapreduce.engines.engine import ThisMachine
 from mapreduce.engines.kept import accepted_edits as edits
 from mapreduce.engines.kept.accepted_edits import counted
-from mapreduce.engines.kept.changed_reads import ALL_WORK, Lack, UsersSide, lacks_in
+from mapreduce.engines.kept.changed_reads import UsersSide
+from mapreduce.engines.kept.noted_lacks import ALL_WORK, Lack, lacks_in
 from mapreduce.engines.kept.one_action import RunningAction
 from mapreduce.errors import JobError, RingreduceError
 from mapreduce.plan import DEFAULT_KEEP_IN

@@ -27,14 +27,13 @@ Shell: looks at this machine's variables and files.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache
-from typing import NamedTuple
 
+from mapreduce.engines.kept.noted_lacks import Lack, lacks_in
 from mapreduce.system.machine import current_directory
 from mapreduce.system.sharing.lazy_share import current_share
 from mapreduce.system.sharing.paths import is_below
-from mapreduce.tasks.caching.notes import FAILED, MENDED, note, noted
 from mapreduce.tasks.caching.read_states import state_of_file, state_of_variable
 from mapreduce.tasks.caching.reads import (
     FILE,
@@ -50,56 +49,7 @@ from mapreduce.tasks.caching.result_entries import Stored
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.noticing.notices import Notice
 
-__all__ = ["ALL_WORK", "Lack", "UsersSide", "lacked_tags", "lacks_in"]
-
-ALL_WORK = ""
-
-
-class Lack(NamedTuple):
-    """Something that workers lacked in a run that has failed for it.
-
-    Attributes:
-        read: This is the workers' note. For a file it may name a folder of `subject`.
-        subject, host: The failure has named these.
-        rows: At most so many results have it, beside those of earlier failures.
-        is_mended: Since then, a run has mended it for today's input.
-    """
-
-    version: bytes
-    read: Read
-    subject: str
-    host: str
-    rows: int
-    began_ns: int
-    is_mended: bool = False
-
-    @property
-    def note(self) -> str:
-        """The note of the failure."""
-        return note(FAILED, *self.read, self.subject, self.host, str(self.rows), str(self.began_ns))
-
-    @property
-    def name(self) -> str:
-        """What the user knows it as."""
-        return self.subject if self.read.origin == UNNAMED or self.read.name == os.curdir else self.read.name
-
-    def mended_note(self, work: str) -> str:
-        """Return the note that ends its announcements for the input with this digest, or `ALL_WORK`."""
-        return note(MENDED, self.subject, str(self.began_ns), work)
-
-
-def lacks_in(stored: Stored, work: str = ALL_WORK) -> Iterator[Lack]:
-    """Yield those that a version has noted. `work` is the digest of today's input."""
-    for *read, subject, host, rows, began_ns in noted(stored.ingredients, FAILED):
-        lack = Lack(stored.version, Read(*read), subject, host, int(rows), int(began_ns))
-        yield lack._replace(
-            is_mended=any(lack.mended_note(one) in stored.ingredients for one in (work, ALL_WORK))
-        )
-
-
-def lacked_tags(stored: Stored) -> set[bytes]:
-    """Return the tags of the results that are no example of their version."""
-    return {lack.read.tag for lack in lacks_in(stored)}
+__all__ = ["UsersSide"]
 
 
 class UsersSide:

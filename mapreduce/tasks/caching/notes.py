@@ -47,7 +47,7 @@ STORED_BY = "stored by"  # a project, on a ring; see `projects`
 TRIAL = "trial"  # none; `show`, `take` or a limit has begun the version
 TYPE = "type"  # a column, and the type of one of its values
 # Those that clients store.
-FAILED = "failed"  # a `changed_reads.Lack`
+FAILED = "failed"  # a `noted_lacks.Lack`
 FINISHED = "finished"  # the digest of an input for which a run has ended, beside unused results
 MENDED = "mended"  # the subject and the time of a `FAILED` note, and an input as in `FINISHED`, or ""
 OPENED_BY = "opened by"  # a project that has used the cache, but not this version

@@ -60,7 +60,7 @@ def print_results(name: str, places: Sequence[Place], *, as_json: bool) -> None:
 
 
 def _versions_with_results(name: str, place: Place) -> Iterator[_Row]:
-    from mapreduce.engines.kept.changed_reads import lacked_tags
+    from mapreduce.engines.kept.noted_lacks import lacked_tags
     from mapreduce.tasks.caching.projects import others_of
     from mapreduce.tasks.caching.result_texts import text_of
 

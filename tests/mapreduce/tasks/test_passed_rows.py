@@ -48,7 +48,8 @@ def run(pool, *orders):
     before = len(pool.until(TaskDone | TaskError | ChildDied, 0))
     for order in orders:
         pool.executor.submit(child, order)
-    return pool.until(TaskDone | TaskError | ChildDied, before + len(orders))[before:]
+    end = before + len(orders)  # a spent child's end may have been reported too
+    return pool.until(TaskDone | TaskError | ChildDied, end)[before:end]
 
 
 def seen_in(reports):

@@ -11,7 +11,7 @@ import ringreduce as rr
 
 from mapreduce.engines.kept import cache_use
 from mapreduce.engines.kept.cached_runs import run_with_caches
-from mapreduce.engines.kept.changed_reads import lacked_tags
+from mapreduce.engines.kept.noted_lacks import lacked_tags
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.environment import Environment
 from mapreduce.system import difference_rule

@@ -461,14 +461,15 @@ def test_what_cannot_travel_says_where_to_put_it(tmp_path: Path) -> None:
         job = Job(mapper=mapper, params={"lock": lock})
         """,
     )
-    assert "open files and locks in a helper with @functools.cache" in refusal(file)
+    with pytest.raises(JobDefinitionError, match="make your function a class like this one"):
+        load(file, {})
 
 
 def test_a_scripts_client_that_cannot_travel_is_named() -> None:
     script = {"__name__": "__main__"}
     exec("import threading\nclient = [threading.Lock()]\ndef ask(line): return [(line, len(client))]", script)
     with pytest.raises(
-        JobDefinitionError, match=r"in the variable 'client' that ask uses; .*functools.cache"
+        JobDefinitionError, match=r"in the variable 'client' that ask uses; .*function a class"
     ):
         Job(script["ask"]).run(lines=["a"], workers=1)
 
