@@ -316,7 +316,7 @@ class _Variables(type(os.environ)):  # type: ignore[misc]
 
     def __setitem__(self, name: str, value: str) -> None:
         super().__setitem__(name, value)
-        _hear("variable set", (name,))
+        _hear("variable set", (os.fsdecode(name),))
 
     def __iter__(self) -> Any:
         _hear("variables", (sys._getframe(1).f_code.co_qualname == "KeysView.__iter__",))  # as `dict` asks

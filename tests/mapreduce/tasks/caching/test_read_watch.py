@@ -107,6 +107,15 @@ def test_a_variable_of_the_option_env_counts_with_the_value_that_is_sent():
     assert [bool(run(model)) for model in "aab"] == [False, False, True]
 
 
+def test_a_call_may_set_a_variable_as_bytes(monkeypatch):
+    def call(row):
+        os.environb[b"MODEL"] = b"own"
+        return by_variable(row)
+
+    monkeypatch.setenv("MODEL", "the user's")
+    assert cached(call).calls == ["1", "2"]
+
+
 def by_file(row):
     return Path("prompt.txt").read_text() if os.path.exists("prompt.txt") else "", paid(row)
 
