@@ -269,7 +269,7 @@ def _new_layout(kind: Any) -> _Layout | None:
         return _Layout(kind, is_array=True)
     options = getattr(kind, "__dataclass_params__", None)
     is_unique = kind.__eq__ is object.__eq__ or (options is not None and options.frozen)
-    base = next(one for one in kind.__mro__ if one.__flags__ & _IMMUTABLE_TYPE)
+    base = next(one for one in kind.__mro__ if _is_compiled(one))
     if base is object:
         # A class that pickles itself has attributes that are not its state, such as caches and handles.
         is_known = options is not None or all(getattr(kind, one) is getattr(object, one) for one in _PICKLING)
@@ -282,6 +282,11 @@ def _new_layout(kind: Any) -> _Layout | None:
 
 
 _layout_of: Callable[[type], _Layout | None] = lru_cache(maxsize=1024)(_new_layout)
+
+
+def _is_compiled(kind: type) -> bool:
+    """Some such classes, like `time.struct_time`, lack the flag, but only they can make their objects."""
+    return bool(kind.__flags__ & _IMMUTABLE_TYPE) or type(vars(kind).get("__new__")) is BuiltinFunctionType
 
 
 def _slots_of(kind: type) -> tuple[str, ...]:

@@ -2,7 +2,9 @@
 
 import enum
 import io
+import os
 import threading
+import time
 from collections import Counter, OrderedDict, defaultdict, deque, namedtuple
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -94,6 +96,12 @@ def test_a_changed_row_is_copied_and_restored_as_it_was(kind, is_nested):
     change(copy[1]["part"] if is_nested else copy)
     assert snapshot.restore()
     assert repr(row) == before
+
+
+@pytest.mark.parametrize("part", [time.gmtime(0), os.stat(os.sep)])
+def test_a_tuple_that_compiled_code_has_built_is_copied(part):
+    copy = RowSnapshot({"part": part}).copy()["part"]
+    assert (type(copy), copy.__reduce__()) == (type(part), part.__reduce__())
 
 
 def test_a_slot_that_was_empty_is_emptied():
