@@ -21,7 +21,7 @@ from mapreduce.engines.engine import ThisMachine
 from mapreduce.engines.kept import accepted_edits as edits
 from mapreduce.engines.kept.accepted_edits import counted
 from mapreduce.engines.kept.changed_reads import UsersSide
-from mapreduce.engines.kept.noted_lacks import ALL_WORK, Lack, lacks_in
+from mapreduce.engines.kept.noted_lacks import ALL_WORK, Lack, lacked_tags
 from mapreduce.engines.kept.one_action import RunningAction
 from mapreduce.errors import JobError, RingreduceError
 from mapreduce.plan import DEFAULT_KEEP_IN
@@ -106,7 +106,7 @@ class CacheUse:
         return replace(
             cached,
             notes=(*cached.notes, note(STORED_BY, self._project)) if self._project else cached.notes,
-            refused_tags=tuple(sorted({lack.read.tag for lack in self._sent})),
+            refused_tags=tuple(sorted({lack.tag for lack in self._sent})),
             warning=occasion.action.warnings.get(cached.name, ""),
         )
 
@@ -158,10 +158,11 @@ class CacheUse:
         rows = edits.usable_rows(self.cached, summary)
         new_rows = rows - self.rows_before
         # An earlier run has had these too, but did not fail. Its results have the same tags.
-        uncounted = {read for one in self._used for read in reads_in(one.ingredients)}
-        uncounted -= {lack.read for one in self._used for lack in lacks_in(one)}
+        failed = {tag for one in self._used for tag in lacked_tags(one)}
+        reads = (read for one in self._used for read in reads_in(one.ingredients))
+        uncounted = {read for read in reads if read.tag(self.cached.refused_tags) not in failed}
         lacks = self._occasion.users_side.lacks_behind(
-            failures, own, lambda read: rows if read in uncounted else new_rows or rows, self.cached.began_ns
+            failures, own, lambda read: rows if read in uncounted else new_rows or rows, self.cached
         )
         known = {lack.read for lack in _pending(self._unsent)}
         if notes := [lack.note for lack in lacks if new_rows or lack.read not in known]:

@@ -34,6 +34,7 @@ from mapreduce.engines.kept.noted_lacks import Lack, lacks_in
 from mapreduce.system.machine import current_directory
 from mapreduce.system.sharing.lazy_share import current_share
 from mapreduce.system.sharing.paths import is_below
+from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.read_states import state_of_file, state_of_variable
 from mapreduce.tasks.caching.reads import (
     FILE,
@@ -103,7 +104,7 @@ class UsersSide:
         return Notice(notices.READ, os.path.relpath(self._location(lack.subject)), "", lack.host)
 
     def lacks_behind(
-        self, failures: Sequence[Notice], stored: Stored, rows_of: Callable[[Read], int], began_ns: int
+        self, failures: Sequence[Notice], stored: Stored, rows_of: Callable[[Read], int], cached: Cached
     ) -> list[Lack]:
         """Return the lacks of a version for which a run has failed. `rows_of` gives `Lack.rows`."""
         lacks = []
@@ -115,7 +116,8 @@ class UsersSide:
                 subject = failure.subject
                 if read.kind == FILE and not os.path.isabs(subject):
                     subject = os.path.relpath(subject, self._project)
-                lacks.append(Lack(stored.version, read, subject, failure.host, rows_of(read), began_ns))
+                tag, rows = read.tag(cached.refused_tags), rows_of(read)
+                lacks.append(Lack(stored.version, read, tag, subject, failure.host, rows, cached.began_ns))
         return lacks
 
     def _is_cause(self, read: Read, failure: Notice) -> bool:

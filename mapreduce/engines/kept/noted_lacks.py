@@ -22,6 +22,7 @@ class Lack(NamedTuple):
 
     Attributes:
         read: This is the workers' note. For a file it may name a folder of `subject`.
+        tag: The results of that run have it.
         subject, host: The failure has named these.
         rows: At most so many results have it, beside those of earlier failures.
         is_mended: Since then, a run has mended it for today's input.
@@ -29,6 +30,7 @@ class Lack(NamedTuple):
 
     version: bytes
     read: Read
+    tag: bytes
     subject: str
     host: str
     rows: int
@@ -38,7 +40,8 @@ class Lack(NamedTuple):
     @property
     def note(self) -> str:
         """The note of the failure."""
-        return note(FAILED, *self.read, self.subject, self.host, str(self.rows), str(self.began_ns))
+        run = self.host, str(self.rows), str(self.began_ns)
+        return note(FAILED, *self.read, self.tag.hex(), self.subject, *run)
 
     @property
     def name(self) -> str:
@@ -52,8 +55,8 @@ class Lack(NamedTuple):
 
 def lacks_in(stored: Stored, work: str = ALL_WORK) -> Iterator[Lack]:
     """Yield those that a version has noted. `work` is the digest of today's input."""
-    for *read, subject, host, rows, began_ns in noted(stored.ingredients, FAILED):
-        lack = Lack(stored.version, Read(*read), subject, host, int(rows), int(began_ns))
+    for *read, tag, subject, host, rows, began_ns in noted(stored.ingredients, FAILED):
+        lack = Lack(stored.version, Read(*read), bytes.fromhex(tag), subject, host, int(rows), int(began_ns))
         yield lack._replace(
             is_mended=any(lack.mended_note(one) in stored.ingredients for one in (work, ALL_WORK))
         )
@@ -61,4 +64,4 @@ def lacks_in(stored: Stored, work: str = ALL_WORK) -> Iterator[Lack]:
 
 def lacked_tags(stored: Stored) -> set[bytes]:
     """Return the tags of the results that are no example of their version."""
-    return {lack.read.tag for lack in lacks_in(stored)}
+    return {lack.tag for lack in lacks_in(stored)}

@@ -369,7 +369,7 @@ class CachedCalls:
 
     def _note_reads(self) -> None:
         reads = self._watch.news(self._reads, self._cached.version)
-        self._trailer = trailer_of(reads)
+        self._trailer = trailer_of(reads, self._cached.refused_tags)
         if self._cached.stored_notes < MAX_NOTES:
             self._shared.notes += [one.note for one in reads if one not in self._shared.noted]
             self._shared.noted.update(reads)

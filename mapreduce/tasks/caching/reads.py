@@ -75,10 +75,16 @@ class Read(NamedTuple):
         """Its text among the notes."""
         return note(READ, *self)
 
-    @property
-    def tag(self) -> bytes:
-        """It follows each result that was computed with this."""
-        return blake2b(ascii(tuple(self)).encode(), digest_size=TAG_BYTES).digest()
+    def tag(self, refused: Collection[bytes] = ()) -> bytes:
+        """Return what follows each result that was computed with this, in a run that refuses these tags.
+
+        A peer may still lack a folder after the user has shared one file in it. The new results then need
+        another tag, or each run would compute them again.
+        """
+        tag = blake2b(ascii(tuple(self)).encode(), digest_size=TAG_BYTES).digest()
+        while tag in refused:
+            tag = blake2b(tag, digest_size=TAG_BYTES).digest()
+        return tag
 
 
 def reads_in(names: Iterable[str]) -> list[Read]:
@@ -88,10 +94,10 @@ def reads_in(names: Iterable[str]) -> list[Read]:
     return [one for one in reads if one[:2] not in written]
 
 
-def trailer_of(reads: Iterable[Read]) -> bytes:
+def trailer_of(reads: Iterable[Read], refused: Collection[bytes] = ()) -> bytes:
     """Return what follows the pickle of a result that was computed with these."""
     tags = [
-        one.tag
+        one.tag(refused)
         for one in reads
         if one.origin in (PEER, NEEDED, UNNAMED) or (one.kind, one.origin) == (FILE, LIBRARY)
     ]

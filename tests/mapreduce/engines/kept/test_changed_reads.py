@@ -243,6 +243,23 @@ def test_a_command_line_is_not_stored_and_costs_a_call_only_if_the_run_has_faile
     assert all(line.endswith("lacked your `data/prompt.txt`") for line in mended.warnings)
 
 
+def run_with_model(row):
+    pay(row)
+    subprocess.run(["true", "gpt-4.1"], check=True)
+
+
+def test_results_are_computed_again_once_for_each_failure_although_the_peer_still_lacks_a_word():
+    shared = []
+    for name in ("prompt.txt", "words.txt"):
+        Path(name).touch()
+        notice = Notice(notices.READ, name, "", "m2")
+        assert Run(run_with_model, [name], notice=notice, share=shared).has_failed
+        shared.append(name)
+        mended, again = (Run(run_with_model, shared, share=shared) for _ in "12")
+        assert (mended.calls, again.calls) == (shared, [])
+        assert f"computes up to {len(shared)} result" in mended.warnings[0]
+
+
 def by_name(row):
     pay(row)
     if row == "skipped":

@@ -270,9 +270,9 @@ def test_a_large_file_is_sampled_from_end_to_end(monkeypatch):
 def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
     reads = [Read(kind, "a", "", origin) for kind in (VARIABLE, FILE) for origin in (USER, PEER, LIBRARY)]
     result = b"pickle." + trailer_of(reads)
-    assert [has_tag(result, [one.tag]) for one in reads] == [False, True, False, False, True, True]
+    assert [has_tag(result, [one.tag()]) for one in reads] == [False, True, False, False, True, True]
     assert trailer_of(reads[:1]) == b""
-    assert not has_tag(reads[1].tag + b"\x01.", [reads[1].tag])
+    assert not has_tag(reads[1].tag() + b"\x01.", [reads[1].tag()])
 
 
 def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
