@@ -58,6 +58,8 @@ MAX_LOOKS = 4  # at one of them, since a library may ask first
 MAX_LISTINGS = 64  # of the environment
 MAX_USES = 1_000  # so many files are compared with the rows in flight
 _ALL_CACHES = ""
+# Some functions take a path or its content, and try both. No note may hold that text.
+_CONTENT = re.compile(r'[\n"]|^.{256}')
 # These say how a machine connects or computes, and not what.
 _OF_MACHINE = re.compile(r"(?i)proxy|^ssl|_ca_bundle$|_threads$|^tz$")
 _IN_HIDDEN_FOLDER = re.compile(r"(^|/)\.(?!\./)[^/]+/")
@@ -279,7 +281,7 @@ class ReadWatch:
         rows = {key: row for one in list(self._caches.values()) for key, row in list(one.rows.items())}
         missing = first_missing(use.path)
         is_key = is_value_of_secret(use.path)
-        if missing and (is_word or is_key):
+        if missing and (is_word or is_key or _CONTENT.search(use.path)):
             if origin != USER:
                 folder = os.path.dirname(missing) or os.curdir
                 self._add(FILE, self._on_client(folder)[0], _Found(b"", UNNAMED))

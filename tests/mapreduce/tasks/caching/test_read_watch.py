@@ -153,6 +153,12 @@ def test_the_notes_hold_no_value_and_no_unsalted_digest(monkeypatch):
     assert not any(b"a-rare-model" in path.read_bytes() for path in Path(".ringreduce").rglob("*.table"))
 
 
+@pytest.mark.parametrize("text", ["rare " * 60, "rare\nlines", '{"key": "rare"}'])
+def test_a_text_that_is_tried_as_a_path_is_not_noted(text):
+    cached(lambda row: os.path.exists(text))
+    assert noted() == set()
+
+
 def test_keys_proxies_the_files_of_rows_and_written_files_are_not_noted(monkeypatch):
     def call(row):
         os.getenv("SERVICE_API_KEY"), os.getenv("https_proxy"), os.getenv("HOME"), os.getenv("MAX_TOKENS")
