@@ -4,7 +4,8 @@ Another order changes a result only as the manual allows, but for three uses:
 
 - a function with state, which would get its rows in another order;
 - a `sample`, which picks by position;
-- a cache behind a verb that picks or groups rows. Other rows would have to be paid for.
+- a cache behind a verb that picks or groups rows, or before `take` or `limit`, which end its calls early.
+  Other rows would have to be paid for.
 
 It looks at the nodes, since such a use may be in a later job of the action. One use keeps all orders of it.
 
@@ -42,7 +43,7 @@ class _Change(IntEnum):
     ROWS = auto()
 
 
-def first_order_user(ends: Sequence[Node], is_stored: Callable[[Node], bool]) -> str:
+def first_order_user(ends: Sequence[Node], is_stored: Callable[[Node], bool], *, is_take: bool) -> str:
     """Name the first such use; "" if there is none. An earlier action has stored some nodes."""
 
     def parents_of(node: Node) -> tuple[Node, ...]:
@@ -50,19 +51,21 @@ def first_order_user(ends: Sequence[Node], is_stored: Callable[[Node], bool]) ->
             return ()
         return (node.of_rows,) if isinstance(node, Either) else node.parents
 
+    nodes = in_order(ends, parents_of)
+    ends_early = is_take or any(isinstance(node, Grouped) and node.label == "limit" for node in nodes)
     changes: dict[Node, _Change] = {}
-    for node in in_order(ends, parents_of):
+    for node in nodes:
         before = max((changes[parent] for parent in parents_of(node)), default=_Change.NOTHING)
-        if before is not _Change.NOTHING and (user := _user_in(node, before)):
+        if before is not _Change.NOTHING and (user := _user_in(node, before, ends_early)):
             return user
         changes[node] = _change_behind(node, before)
     return ""
 
 
-def _user_in(node: Node, before: _Change) -> str:
+def _user_in(node: Node, before: _Change, ends_early: bool) -> str:
     if isinstance(node, Mapped):
         call = node.stage.call
-        if node.stage.cached and before is _Change.ROWS:
+        if node.stage.cached and (ends_early or before is _Change.ROWS):
             return f"the cache of {call}"
         if not call.is_ours and may_carry_state([call.function], is_broad=True):
             return f"the state of {call}"

@@ -156,7 +156,7 @@ class Groundwork:
         self._readings: dict[Node, list[table_readings.Reading]] = {}
         self._stops_behind = stops_behind
         self._whole_nodes: list[Node] = []
-        own = cache(partial(first_order_user, ends, self._is_stored))
+        own = cache(partial(first_order_user, ends, self._is_stored, is_take=stops_behind is not None))
         of_later_jobs = _keeps_order.get()
         self._keeps_order = lambda: of_later_jobs() or own()
 

@@ -144,6 +144,17 @@ def test_a_cache_directly_behind_a_join_gets_the_same_rows_in_any_order():
     assert next(iter(traced(joined().map(str, cache="c").count)[1])) == "join map"
 
 
+@pytest.mark.parametrize("ending", [lambda rows: rows.take(3), lambda rows: rows.limit(3).collect()])
+def test_a_cache_whose_calls_end_early_gets_the_same_rows_as_without_the_rules(ending):
+    Query(0)
+    sales = rr.read("sales.txt").map(sale).filter(lambda row: row["id"] < 200)
+    rows = sales.join(rr.read_csv("articles.csv"), "item").map(lambda row: row["id"], cache="c")
+    told = []
+    for optimize in (False, True):
+        traced(lambda: ending(rows), optimize=optimize, on_message=told.append)
+    assert told[-1].endswith("computed 0")
+
+
 @pytest.mark.parametrize("size", [None, 5])
 def test_a_function_that_cannot_be_divided_gets_no_fewer_tasks_behind_an_aggregate(size, monkeypatch):
     monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
