@@ -328,6 +328,20 @@ def test_top_breaks_ties_behind_a_large_aggregate_by_its_key(form, monkeypatch):
     assert best == sorted(totals.collect(), key=lambda row: (-row["n"], row["id"]))[:30]
 
 
+def test_top_needs_no_key_of_an_aggregate_that_a_select_has_dropped():
+    joined().write_parquet("sales")
+    totals = rr.read_parquet("sales").join(rr.read_csv("articles.csv"), "item").aggregate(SUMS, by="id")
+    best = traced(totals.select("n").top(3, "n").collect)[0]
+    assert [row["n"] for row in best] == sorted((row["n"] for row in totals.collect()), reverse=True)[:3]
+
+
+def test_a_join_does_not_store_the_many_pairs_of_a_flat_map():
+    def pairs(row):
+        return [(row["shop"], 1), (row["note"], 1)]
+
+    assert "its rows are stored" in traced(joined().flat_map(pairs).reduce_by_key(add).explain)[0]
+
+
 def test_an_order_stays_for_a_reducer_with_state():
     rows = joined().map(lambda row: (row["shop"], 1)).group(lambda key, _: [(key, next(NUMBERS))])
     assert "stored first, since the state of group's function" in traced(rows.explain)[0]
