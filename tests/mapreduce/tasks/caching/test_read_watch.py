@@ -107,6 +107,15 @@ def test_a_variable_of_the_option_env_counts_with_the_value_that_is_sent():
     assert [bool(run(model)) for model in "aab"] == [False, False, True]
 
 
+def test_a_call_may_set_a_variable_as_bytes(monkeypatch):
+    def call(row):
+        os.environb[b"MODEL"] = b"own"
+        return by_variable(row)
+
+    monkeypatch.setenv("MODEL", "the user's")
+    assert cached(call).calls == ["1", "2"]
+
+
 def by_file(row):
     return Path("prompt.txt").read_text() if os.path.exists("prompt.txt") else "", paid(row)
 
@@ -142,6 +151,12 @@ def test_the_notes_hold_no_value_and_no_unsalted_digest(monkeypatch):
     first, second = (reads_in(one.ingredients) for one in LocalCaches(".ringreduce").settle("c").versions)
     assert first[0].digest != second[0].digest
     assert not any(b"a-rare-model" in path.read_bytes() for path in Path(".ringreduce").rglob("*.table"))
+
+
+@pytest.mark.parametrize("text", ["rare " * 60, "rare\nlines", '{"key": "rare"}'])
+def test_a_text_that_is_tried_as_a_path_is_not_noted(text):
+    cached(lambda row: os.path.exists(text))
+    assert noted() == set()
 
 
 def test_keys_proxies_the_files_of_rows_and_written_files_are_not_noted(monkeypatch):
@@ -261,9 +276,9 @@ def test_a_large_file_is_sampled_from_end_to_end(monkeypatch):
 def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
     reads = [Read(kind, "a", "", origin) for kind in (VARIABLE, FILE) for origin in (USER, PEER, LIBRARY)]
     result = b"pickle." + trailer_of(reads)
-    assert [has_tag(result, [one.tag]) for one in reads] == [False, True, False, False, True, True]
+    assert [has_tag(result, [one.tag()]) for one in reads] == [False, True, False, False, True, True]
     assert trailer_of(reads[:1]) == b""
-    assert not has_tag(reads[1].tag + b"\x01.", [reads[1].tag])
+    assert not has_tag(reads[1].tag() + b"\x01.", [reads[1].tag()])
 
 
 def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
