@@ -10,7 +10,7 @@ from pathlib import Path
 
 import msgspec
 
-from mapreduce.engines.kept.changed_reads import Lack, lacks_in
+from mapreduce.engines.kept.noted_lacks import Lack, lacks_in
 from mapreduce.engines.protocol.messages import CallFailure, Failed, GrantItem
 from mapreduce.engines.protocol.outcome import Failure, JobStatus, StageKind
 from mapreduce.engines.protocol.record import JobRecord, StageRecord, Tape, TapeRows
@@ -67,7 +67,8 @@ NOTICE = Notice(NO_DOTENV, "/home/ada/labels", host="m1")
 
 CACHE = "lacking"
 VERSION = b"v" * 16
-LACK = Lack(VERSION, reads.Read(reads.VARIABLE, "MODEL", "", reads.NEEDED), "MODEL", "m1", 1, 5)
+_READ = reads.Read(reads.VARIABLE, "MODEL", "", reads.NEEDED)
+LACK = Lack(VERSION, _READ, _READ.tag(), "MODEL", "m1", 1, 5)
 OTHER_READS = [
     reads.Read(reads.FILE, f"{origin}.txt", "", origin)
     for origin in (reads.PEER, reads.LIBRARY, reads.UNNAMED, reads.WRITTEN)
@@ -113,7 +114,7 @@ def missing(top: Path) -> list[str]:
         "a notice": parsed([(folder / "notice").read_text(encoding="utf-8")]) == [NOTICE],
         "a result with a tag": list(map(pickle.loads, caches.some_results(CACHE, VERSION, 2)))
         == ["a default"],
-        "its tag": not caches.some_results(CACHE, VERSION, 2, without=[LACK.read.tag]),
+        "its tag": not caches.some_results(CACHE, VERSION, 2, without=[LACK.tag]),
         "the number of rows": stored.rows == 1,
         "reads": set(reads.reads_in(stored.ingredients)) == {LACK.read, *OTHER_READS[:-1]},
         "a failed run": list(lacks_in(stored)) == [LACK],
