@@ -64,20 +64,31 @@ def test_links_lead_somewhere() -> None:
     assert [found for found in LINKS if not leads_somewhere(*found)] == []
 
 
-def test_the_readme_leads_to_each_page() -> None:
-    assert [
-        page for page in PAGES if page not in FRONT_PAGES and f"]({page})" not in PAGES["README.md"]
-    ] == []
+def test_the_index_lists_each_page_once() -> None:
+    links = re.findall(r"\]\(([^)]+\.md)\)", section("docs/index.md", "All pages"))
+    assert sorted(f"docs/{link}" for link in links) == sorted(PAGES.keys() - set(FRONT_PAGES))
 
 
-def test_the_sidebar_has_the_topics_and_pages_of_the_readme_in_its_order() -> None:
-    rows = re.findall(r"(?m)^\| (.+) \| (\[.+) \|$", section("README.md", "Documentation"))
-    in_readme = [(topic, re.findall(r"\(docs/([\w/-]+)\.md\)", links)) for topic, links in rows]
-    trees = re.findall(r":caption: (.+)\n:hidden:\n([^`]+)", PAGES["docs/index.md"])
-    in_sidebar = [
-        (topic, [name for name in names.split() if f"docs/{name}.md" in PAGES]) for topic, names in trees
-    ]
-    assert in_sidebar == in_readme
+def test_the_readme_has_at_most_130_lines_and_900_words() -> None:
+    assert len(PAGES["README.md"].splitlines()) <= 130
+    assert len(PAGES["README.md"].split()) <= 900
+
+
+@pytest.mark.parametrize("page", ["README.md", "docs/index.md", "docs/tutorial.md"])
+def test_a_first_page_opens_with_what_the_project_is(page: str) -> None:
+    _title, opening, *_ = PAGES[page].split("\n\n")
+    assert "peer-to-peer MapReduce" in opening
+
+
+def figures_in(text: str) -> set[str]:
+    """The numbers that are written in digits, without those of links' targets and of numbered lists."""
+    return set(re.findall(r"\d+(?:[.,]\d+)*", re.sub(r"(?m)\]\([^)]+\)|^\d+\. ", "", text)))
+
+
+def test_each_figure_of_the_readme_stands_on_a_page_that_its_line_links_to() -> None:
+    for line in re.sub(r"(?ms)^```.*?^```", "", PAGES["README.md"]).splitlines():
+        linked = "\n".join(PAGES[page] for page in re.findall(r"\]\(([\w/-]+\.md)", line))
+        assert figures_in(line) - figures_in(linked) == set(), line
 
 
 def test_pages_that_messages_and_comments_name_exist() -> None:

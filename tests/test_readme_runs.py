@@ -10,16 +10,18 @@ import signal
 import subprocess
 import sys
 import sysconfig
+from collections import Counter
 from contextlib import suppress
 from pathlib import Path
 
 import pytest
 
-from tests.transcripts import blocks_of, exchanges_in, terminal_in
+from tests.transcripts import blocks_of, exchanges_in, has_in_order, terminal_in
 
 ROOT = Path(__file__).parents[1]
 BLOCKS = blocks_of(ROOT / "README.md")
 EXCHANGES = [one for kind, text in BLOCKS if kind == "console" for one in exchanges_in(text)]
+LABEL = "python label.py"
 NOT_IN_A_CLONE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist", "out")
 
 
@@ -32,34 +34,70 @@ def commands_of(kind: str, text: str) -> str:
 
 
 def without_figures(shown: str) -> str:
-    """Ids, times and sizes vary from run to run, and so does whom an indented fault of `chaos` hits."""
-    return re.sub(r"(?m)^ .*|\b[0-9a-f]{16}\b|\d[\d.,]*", "…", shown)
+    """Ids, times and sizes vary from run to run, and so does whether the killed peer was the leader."""
+    return re.sub(r"\b[0-9a-f]{12,16}\b|\d[\d.,]*|(?<=takeover)s", "…", shown)
 
 
-def test_the_readme_starts_peers_submits_a_job_and_kills_peers():
-    commands = [command.split()[1] for command, _ in EXCHANGES if command.startswith("ringreduce ")]
-    assert list(dict.fromkeys(commands)) == ["peer", "submit", "chaos"]
+def program(name: str) -> str:
+    (text,) = [text for _, text in BLOCKS if text.startswith(f"# {name}\n")]
+    return text
+
+
+def test_the_readme_counts_words_on_three_peers_before_it_makes_a_paid_call():
+    commands = [command for command, _ in EXCHANGES]
+    assert [command.split()[:2] for command in commands[:3]] == [["ringreduce", "peer"]] * 3
+    assert "submit count.py" in commands[3]
+    assert commands[-1] == LABEL
+
+
+def test_the_paid_call_takes_at_most_12_lines():
+    assert len(program("label.py").splitlines()) <= 12
 
 
 @pytest.mark.slow
-def test_the_three_uses_give_what_the_readme_shows(tmp_path, tmp_path_factory):
+@pytest.mark.gate
+def test_the_word_count_loses_a_peer_while_it_runs_and_counts_every_word(tmp_path, tmp_path_factory):
     shutil.copytree(ROOT / "docs", tmp_path / "docs")
-    (tmp_path / "count.py").write_text(next(text for _, text in BLOCKS if text.startswith("# count.py")))
+    (tmp_path / "count.py").write_text(program("count.py"))
     with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
         for command, shown in EXCHANGES:
-            terminal.replay(command, without_figures(shown))
+            if command != LABEL:
+                terminal.replay(command, without_figures(shown))
+    words = Counter(word for page in tmp_path.glob("docs/*/*.md") for word in page.read_text("utf-8").split())
+    lines = (tmp_path / "out/counts/part-00000").read_text("utf-8").splitlines()
+    assert sorted(int(line.rpartition("\t")[2]) for line in lines) == sorted(words.values())
 
 
 @pytest.mark.slow
-def test_the_costly_job_labels_each_line_and_a_rerun_calls_nothing(tmp_path, tmp_path_factory):
-    lines = Path(shutil.copy(ROOT / "README.md", tmp_path)).read_text("utf-8").splitlines()
-    (tmp_path / "label.py").write_text(next(text for _, text in BLOCKS if text.startswith("# label.py")))
+def test_the_word_count_passes_chaos(tmp_path, tmp_path_factory):
+    shutil.copytree(ROOT / "docs", tmp_path / "docs")
+    (tmp_path / "count.py").write_text(program("count.py"))
+    (command,) = re.findall(r"`(ringreduce chaos .+?)`", (ROOT / "README.md").read_text("utf-8"))
     with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
-        terminal.replay("python label.py", "cache 'labels': reused 0 rows, computed …")
-        terminal.replay("python label.py", f"cache 'labels': reused {len(lines)} rows, computed 0")
-    written = "".join(part.read_text("utf-8") for part in sorted(tmp_path.glob("out/labels/part-*")))
-    assert [json.loads(row) for row in written.splitlines()] == [
-        {"line": line, "label": "long" if len(line.encode()) > 80 else "short"} for line in lines
+        terminal.replay(command, "PASS: the same answer after …")
+
+
+def labels_in(folder: Path) -> list[dict[str, str | None]]:
+    parts = sorted(folder.glob("out/labels/part-*"))
+    return [json.loads(row) for part in parts for row in part.read_text("utf-8").splitlines()]
+
+
+@pytest.mark.slow
+@pytest.mark.gate
+def test_the_paid_call_labels_each_line_and_a_rerun_reuses_every_label(tmp_path, tmp_path_factory):
+    lines = Path(shutil.copy(ROOT / "README.md", tmp_path)).read_text("utf-8").splitlines()
+    (tmp_path / "label.py").write_text(program("label.py"))
+    first, second = [shown for command, shown in EXCHANGES if command == LABEL]
+    with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
+        # By chance, no call may fail. One that fails three times is computed by the rerun.
+        terminal.replay(LABEL, without_figures(re.sub(r"retried .*\n", "", first)))
+        labelled = sum(row["label"] is not None for row in labels_in(tmp_path))
+        shown = terminal.run(LABEL)
+    assert has_in_order(shown, without_figures(second)), shown
+    assert f"reused {labelled} rows" in shown
+    assert labels_in(tmp_path) == [
+        {"line": line, "label": None if len(line) > 200 else "long" if len(line) > 80 else "short"}
+        for line in lines
     ]
 
 

@@ -6,7 +6,8 @@ import pytest
 
 from tests.transcripts import blocks_of, exchanges_in, terminal_in
 
-BLOCKS = blocks_of(Path(__file__).parents[1] / "docs" / "tutorial.md")
+PAGE = Path(__file__).parents[1] / "docs" / "tutorial.md"
+BLOCKS = blocks_of(PAGE)
 
 
 @pytest.fixture
@@ -16,6 +17,14 @@ def terminal(tmp_path, tmp_path_factory):
         yield first
     with terminal_in(tmp_path, home) as second:  # the first may be stuck in a command
         second.run("ringreduce down --delete-data")
+
+
+def test_the_tutorial_reaches_a_mapper_a_reducer_and_a_ring_by_its_middle():
+    text = PAGE.read_text("utf-8")
+    first_half = text[: len(text) // 2]
+    assert "def mapper(" in first_half
+    assert "def reducer(" in first_half
+    assert "ringreduce submit" in first_half
 
 
 @pytest.mark.slow
