@@ -1,0 +1,21 @@
+"""A failed call that cannot be repeated in place says why, for the advice at its attempt's end."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
+
+
+@pytest.mark.parametrize(
+    ("can_take_back", "has_copies", "why"),
+    [(True, True, ""), (True, False, CANNOT_RESTORE), (False, True, HAS_YIELDED)],
+    ids=["repeated in place", "no copy of its row", "has yielded"],
+)
+def test_only_a_call_that_cannot_stay_gets_a_reason(can_take_back, has_copies, why):
+    caller = Mock(row=0, windows=[], why_repeats="")
+    run = Mock(can_take_back=can_take_back)
+    run.taping.number = run.function.calls.multiple = 1
+    run.taping.copies.are_complete = has_copies
+    Caller._decided_for_tape(caller, run, ConnectionError())
+    assert caller.why_repeats == why

@@ -1,0 +1,15 @@
+"""What the user is told about failed calls that run in threads."""
+
+from tests.mapreduce.tasks.calls.test_window import NUMBERS
+from tests.mapreduce.tasks.calls.test_window import service as service  # noqa: PLC0414 - a fixture
+
+
+def test_the_first_retry_is_announced_with_its_row_and_its_error(service, capsys):
+    def flaky(number, times):
+        if (number, times) == (20, 1):
+            raise ConnectionError("reset")
+        return number
+
+    assert service.threaded(flaky, fallback=print).collect() == NUMBERS
+    (line,) = [line for line in capsys.readouterr().err.splitlines() if "retries the call" in line]
+    assert line.endswith("line 21: ConnectionError: reset")
