@@ -250,8 +250,8 @@ def targets(file: str, blocks: int, replicas: int, ring: Ring) -> list[tuple[Nod
     if layout is None or not len(ring):
         return single_targets(file, blocks, replicas, ring)
     runs = layout.first_run + block_count(blocks, layout.run_blocks)
-    rows = _run_targets(layout.seed, runs, replicas, ring)
-    return [rows[layout.first_run + block // layout.run_blocks] for block in range(blocks)]
+    lists = _run_targets(layout.seed, runs, replicas, ring)
+    return [lists[layout.first_run + block // layout.run_blocks] for block in range(blocks)]
 
 
 @lru_cache(maxsize=256)
@@ -266,17 +266,17 @@ def _run_targets(seed: str, runs: int, replicas: int, ring: Ring) -> list[tuple[
     all_points = sum(points.values())
     has_zones = any(peer.zone for peer in ring.peers)
     loads = [dict.fromkeys(points, 0) for _ in range(min(replicas, len(ring)))]
-    rows = []
+    target_lists = []
     for run in range(runs):
         position = key_position(f"{seed}/{run}")
         clockwise = (peer.id for peer in ring.walk(position))
-        row: list[NodeId] = []
+        target_list: list[NodeId] = []
         for rank, (load, nodes) in enumerate(zip(loads, tee(clockwise, len(loads)), strict=True)):
-            for node in row:
+            for node in target_list:
                 load[node] += 1
             copies = (run + 1) * (rank + 1)
             # Copies in one zone fail together, so zones take priority over loads.
-            allowed = _in_least_used_zones(ring, row) if has_zones else points.keys() - row
+            allowed = _in_least_used_zones(ring, target_list) if has_zones else points.keys() - target_list
             with_room = (
                 node
                 for node in nodes
@@ -284,15 +284,15 @@ def _run_targets(seed: str, runs: int, replicas: int, ring: Ring) -> list[tuple[
             )
             chosen = next(with_room, None) or min((load[node] / points[node], node) for node in allowed)[1]
             load[chosen] += 1
-            row.append(chosen)
-        rows.append(tuple(row))
-    return rows
+            target_list.append(chosen)
+        target_lists.append(tuple(target_list))
+    return target_lists
 
 
-def _in_least_used_zones(ring: Ring, row: Sequence[NodeId]) -> set[NodeId]:
-    """Return the peers outside a row whose zones have the fewest of its copies."""
-    used = [zone_of(ring.peer(node)) for node in row]
-    uses = {peer.id: used.count(zone_of(peer)) for peer in ring.peers if peer.id not in row}
+def _in_least_used_zones(ring: Ring, target_list: Sequence[NodeId]) -> set[NodeId]:
+    """Return the peers outside a target list whose zones have the fewest of its copies."""
+    used = [zone_of(ring.peer(node)) for node in target_list]
+    uses = {peer.id: used.count(zone_of(peer)) for peer in ring.peers if peer.id not in target_list}
     fewest = min(uses.values())
     return {node for node, count in uses.items() if count == fewest}
 

@@ -418,18 +418,18 @@ class FileClient(FileReader, BlockSender):
             time.sleep(LACKING_PAUSE_S)  # the peer may not have heard yet of the last blocks
 
     def _targets(self, file: str, blocks: int, replicas: int) -> list[tuple[str, ...]]:
-        rows: list[tuple[str, ...]] = []
-        while len(rows) < blocks:
-            question = f.AskTargets(number=0, file=file, blocks=blocks, replicas=replicas, first=len(rows))
+        lists: list[tuple[str, ...]] = []
+        while len(lists) < blocks:
+            question = f.AskTargets(number=0, file=file, blocks=blocks, replicas=replicas, first=len(lists))
             answer = self.ask(question, f.TargetsAre)
-            if not answer.rows or not all(row.addresses for row in answer.rows):
+            if not answer.rows or not all(one.addresses for one in answer.rows):
                 raise RingFull(f"no peer has room: every disk is nearly full; {SPACE_HINT}")
-            rows += [row.addresses for row in answer.rows]
-        return rows
+            lists += [one.addresses for one in answer.rows]
+        return lists
 
     def _further_targets(self, file: str, blocks: int, block: int) -> list[str]:
         question = f.AskTargets(number=0, file=file, blocks=blocks, replicas=MAX_TARGETS, first=block)
-        return [address for row in self.ask(question, f.TargetsAre).rows[:1] for address in row.addresses]
+        return [address for one in self.ask(question, f.TargetsAre).rows[:1] for address in one.addresses]
 
     def _stored(
         self, file: str, coming: Iterable[Block], blocks: int, copies: int

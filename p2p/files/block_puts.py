@@ -289,10 +289,11 @@ class BlockPuts:
             return
         file = upload.file
         block = upload.block
-        row = self._replicator.targets(file, upload.blocks, upload.copies)[block]
+        targets = self._replicator.targets(file, upload.blocks, upload.copies)[block]
         holders = self._replicator.staying_holders(file, block)
-        related = sorted(filter(self._takes_offers, upload.related), key=lambda node: node not in row)
-        candidates = [node for node in dict.fromkeys([*holders, *related, *row]) if node != self._context.me]
+        related = sorted(filter(self._takes_offers, upload.related), key=lambda node: node not in targets)
+        everybody = dict.fromkeys([*holders, *related, *targets])
+        candidates = [node for node in everybody if node != self._context.me]
         others = [node for node in candidates[: upload.copies - 1] if node not in holders]
         upload.waiting = set(others)
         for node in others:

@@ -198,9 +198,9 @@ class RingFiles(JobPart):
                 absent = sorted({*absent, *self._give_up_dead(now), *self.blocks.end_waits(now)})
                 self._context.answer(connection, f.AbsentForgotten(number=number, nodes=tuple(absent)))
             case f.AskTargets(file=file, first=first):
-                rows = self.blocks.targets(file, question.blocks, question.replicas)
-                rows = rows[first : first + f.TARGET_ROWS_AT_A_TIME]
-                found = tuple([self._addresses(row) for row in rows])
+                lists = self.blocks.targets(file, question.blocks, question.replicas)
+                lists = lists[first : first + f.TARGET_LISTS_AT_A_TIME]
+                found = tuple([self._addresses(targets) for targets in lists])
                 self._context.answer(connection, f.TargetsAre(number=number, first=first, rows=found))
             case f.PutBlock():
                 self.blocks.puts.on_put(question, connection, now)
@@ -208,7 +208,7 @@ class RingFiles(JobPart):
                 self._tell_all(u.DropPut(file=file))
                 self._context.answer(connection, f.PutAbandoned(number=number))
             case f.AskHolders(file=file, first=first):
-                last = min(question.blocks, first + f.TARGET_ROWS_AT_A_TIME)
+                last = min(question.blocks, first + f.TARGET_LISTS_AT_A_TIME)
                 held = [self._addresses(self.blocks.holders(file, block)) for block in range(first, last)]
                 self._context.answer(connection, f.HoldersAre(number=number, first=first, rows=tuple(held)))
             case f.AskBlobs():

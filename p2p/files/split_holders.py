@@ -85,9 +85,9 @@ def _marks(replicator: BlockReplicator, members: Sequence[NodeId], path: RingPat
     settled = _digits(replicator.holdings.with_copies(path.file, enough, members), count)
     if settled.count(_HELD) >= count:
         return held
-    for block, row in enumerate(replicator.targets(path.file, count, replicas)):
+    for block, targets in enumerate(replicator.targets(path.file, count, replicas)):
         if settled[block] != _HELD:
-            for node in row:
+            for node in targets:
                 if node not in held:
                     held[node] = _digits(0, count)
                 held[node][block] = _HELD

@@ -301,8 +301,8 @@ class RingInputs(JobPart):
         if known:
             return known
         count = block_count(path.size_bytes, path.block_bytes)
-        row = self._block_replicator.targets(path.file, count, 2)[block]
-        everybody = [*row, *[member.id for member in self._context.view.ring_members]]
+        targets = self._block_replicator.targets(path.file, count, 2)[block]
+        everybody = [*targets, *[member.id for member in self._context.view.ring_members]]
         return [node for node in dict.fromkeys(everybody) if node != me]
 
 

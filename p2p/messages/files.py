@@ -59,7 +59,7 @@ __all__ = [
     "BLOB_BLOCKS_AT_A_TIME",
     "FILES_AT_A_TIME",
     "FILE_QUESTION_KINDS",
-    "TARGET_ROWS_AT_A_TIME",
+    "TARGET_LISTS_AT_A_TIME",
     "AbandonPut",
     "AbsentForgotten",
     "AskBlobs",
@@ -93,7 +93,7 @@ __all__ = [
 ]
 
 
-TARGET_ROWS_AT_A_TIME = 1_000
+TARGET_LISTS_AT_A_TIME = 1_000
 FILES_AT_A_TIME = 1_000
 BLOB_BLOCKS_AT_A_TIME = 1_000
 MAX_HEADER_BYTES = 8_192  # a pack's header lists its files

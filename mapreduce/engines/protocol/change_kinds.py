@@ -125,10 +125,10 @@ class LoseTapes(Struct, frozen=True, kw_only=True):
 
 
 class MoveTargets(Struct, frozen=True, kw_only=True):
-    """Move targets of a stage: (row, its new targets), for the rows that change."""
+    """Move targets of a stage: (number, new targets) for each target list that changes."""
 
     stage: int
-    rows: tuple[tuple[int, tuple[NodeId, ...]], ...]
+    lists: tuple[tuple[int, tuple[NodeId, ...]], ...]
 
 
 class DropStages(Struct, frozen=True, kw_only=True):

@@ -200,7 +200,7 @@ def _open(record: JobRecord, change: OpenStage) -> JobRecord:
         return record
     if change.stage < len(record.stages):  # opened before a loss sent the job back
         return replace(record, stage=change.stage)
-    nodes, index_of = _named(record.nodes, (node for row in change.places for node in row))
+    nodes, index_of = _named(record.nodes, (node for target_list in change.places for node in target_list))
     reused = {
         task: Winner(attempt=0, worker=0, bad_records=bad_records, is_empty=True)
         for task, bad_records in change.reused
@@ -209,7 +209,7 @@ def _open(record: JobRecord, change: OpenStage) -> JobRecord:
         kind=change.kind,
         tasks=change.tasks,
         partitions=change.partitions,
-        places=tuple([tuple([index_of[node] for node in row]) for row in change.places]),
+        places=tuple([tuple([index_of[node] for node in target_list]) for target_list in change.places]),
         winners=tuple(map(reused.get, range(change.tasks))),
         borders=change.borders,
         tallies=change.tallies,
@@ -430,11 +430,11 @@ def _move_targets(record: JobRecord, change: MoveTargets) -> JobRecord:
     if change.stage >= len(record.stages):
         return record
     stage = record.stages[change.stage]
-    nodes, index_of = _named(record.nodes, (node for _, row in change.rows for node in row))
+    nodes, index_of = _named(record.nodes, (node for _, target_list in change.lists for node in target_list))
     targets = list(stage.places)
-    for number, row in change.rows:
+    for number, target_list in change.lists:
         if number < len(targets):
-            targets[number] = tuple([index_of[node] for node in row])
+            targets[number] = tuple([index_of[node] for node in target_list])
     placed = replace(stage, places=tuple(targets))
     return replace(record, nodes=nodes, stages=_with(record.stages, change.stage, placed))
 

@@ -168,7 +168,7 @@ class Offer(Struct, frozen=True, kw_only=True, array_like=True):
         nodes: The fields below name peers by their indexes in this list.
         sessions: They identify the nodes' processes, where known. What an earlier process acknowledged may be
             lost.
-        places: Each row lists intended holders of outputs; see `mapreduce.engines.ring.replicas.placement`.
+        places: These are the target lists of its outputs; see `mapreduce.engines.ring.replicas.placement`.
         homes: It names for each task the node that should run it, because that node holds the data. It is
             empty if no peer stores the stage's inputs; then the ring decides.
         reads: In a reduce stage, it holds the winning attempt of each map task, or 0 for one without output.

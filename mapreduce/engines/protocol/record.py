@@ -218,8 +218,8 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         tasks: The stage has this many tasks.
         partitions: The step has this many. A reduce stage with only one task for several is *merged*.
-        places: Each row names the peers that should hold some of the outputs, as indexes into
-            `JobRecord.nodes`. `mapreduce.engines.ring.replicas.placement` says which row an output belongs
+        places: Each target list names the peers that should hold some of the outputs, as indexes into
+            `JobRecord.nodes`. `mapreduce.engines.ring.replicas.placement` says which list an output belongs
             to.
         winners: They are indexed by task. A dropped stage has none.
         again: These tasks, in ascending order, have lost a winner whose counters are merged already.
@@ -320,7 +320,7 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
     def targets(self, stage: int) -> list[tuple[NodeId, ...]]:
         """A stage's targets by name."""
         names = self.nodes
-        return [tuple([names[index] for index in row]) for row in self.stages[stage].places]
+        return [tuple([names[index] for index in target_list]) for target_list in self.stages[stage].places]
 
 
 class RecordHead(Struct, frozen=True, kw_only=True, array_like=True):

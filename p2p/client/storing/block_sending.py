@@ -70,7 +70,7 @@ class BlockSender(Client):
         further_targets: Callable[[int], Iterable[str]] | None = None,
     ) -> Iterator[tuple[Block, int]]:
         """Send blocks of one file to their own targets or else these, as `_send_blocks` does."""
-        everybody = list(dict.fromkeys(address for row in targets for address in row))
+        everybody = list(dict.fromkeys(address for listed in targets for address in listed))
 
         def placed(block: Block) -> Block:
             block.blocks = blocks

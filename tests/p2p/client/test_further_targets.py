@@ -45,10 +45,10 @@ def test_a_file_with_one_copy_is_put_although_its_holder_has_just_died(
     with LocalSwarm(peers=3, slots=1, quiet=True) as swarm:
 
         def killing(client: FileClient, *arguments: Any) -> Any:
-            rows = targets(client, *arguments)
+            target_lists = targets(client, *arguments)
             monkeypatch.undo()
-            swarm.kill(rows[0][0])
-            return rows
+            swarm.kill(target_lists[0][0])
+            return target_lists
 
         monkeypatch.setattr(FileClient, "_targets", killing)
         with FileClient(swarm._keys, swarm.peers) as client:

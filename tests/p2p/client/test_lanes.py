@@ -40,16 +40,16 @@ class Copier(Holder):
 
 
 class Upload:
-    """Sends a block for each row of places."""
+    """Sends a block for each target list."""
 
-    def __init__(self, monkeypatch: pytest.MonkeyPatch, rows: Sequence[str], **peers: Copier) -> None:
+    def __init__(self, monkeypatch: pytest.MonkeyPatch, target_lists: Sequence[str], **peers: Copier) -> None:
         self.client = Linked(monkeypatch, **peers)
         for peer in peers.values():
             peer.client = self.client
         self.most_loaded = 0
-        self.blocks = [Block(number, self._read) for number in range(len(rows))]
-        sending = self.client._sent(self.blocks, list(map(tuple, rows)), len(rows), 2)
-        assert len(list(sending)) == len(rows)
+        self.blocks = [Block(number, self._read) for number in range(len(target_lists))]
+        sending = self.client._sent(self.blocks, list(map(tuple, target_lists)), len(target_lists), 2)
+        assert len(list(sending)) == len(target_lists)
         times = {name: at for peer in peers.values() for name, at in peer.complete_at.items()}
         self.arrivals = [times[block.upload] for block in self.blocks]
 
@@ -95,8 +95,8 @@ def test_a_peer_whose_copies_are_late_holds_up_only_its_own_blocks(monkeypatch: 
 
 
 def test_peers_with_narrow_links_get_their_runs_side_by_side(monkeypatch: pytest.MonkeyPatch) -> None:
-    rows = ["ab"] * 24 + ["bc"] * 24 + ["cd"] * 24
-    upload = Upload(monkeypatch, rows, **{name: Copier(30) for name in "abcd"})
+    target_lists = ["ab"] * 24 + ["bc"] * 24 + ["cd"] * 24
+    upload = Upload(monkeypatch, target_lists, **{name: Copier(30) for name in "abcd"})
     assert max(upload.arrivals) < seconds_for(24, 30) + 3 * PERIOD_S
 
 

@@ -28,20 +28,22 @@ def ring_of(*names: str, zones: dict[str, str] | None = None) -> Ring:
 
 @pytest.mark.parametrize("replicas", [1, 2, 3, 5])
 def test_each_block_has_its_places_and_they_are_distinct(replicas: int) -> None:
-    rows = targets(FILE, 200, replicas, ring_of(*"abcd"))
-    assert all(len(set(row)) == len(row) == min(replicas, 4) for row in rows)
+    target_lists = targets(FILE, 200, replicas, ring_of(*"abcd"))
+    assert all(len(set(target_list)) == len(target_list) == min(replicas, 4) for target_list in target_lists)
 
 
 def test_the_first_place_is_where_a_task_that_reads_the_block_goes() -> None:
     ring = ring_of(*"abcde")
-    rows = targets(FILE, 100, 2, ring)
-    assert [row[0] for row in rows] == homes([block_key(FILE, block) for block in range(100)], ring)
+    target_lists = targets(FILE, 100, 2, ring)
+    assert [target_list[0] for target_list in target_lists] == homes(
+        [block_key(FILE, block) for block in range(100)], ring
+    )
 
 
 def test_places_lie_in_distinct_zones_where_there_are_any() -> None:
     zones = {"a": "x", "b": "x", "c": "y", "d": "y"}
-    rows = targets(FILE, 200, 2, ring_of(*"abcd", zones=zones))
-    assert all({zones[node] for node in row} == {"x", "y"} for row in rows)
+    target_lists = targets(FILE, 200, 2, ring_of(*"abcd", zones=zones))
+    assert all({zones[node] for node in target_list} == {"x", "y"} for target_list in target_lists)
 
 
 def test_nobody_on_the_ring_no_places() -> None:
@@ -204,8 +206,8 @@ def test_ranks_do_not_depend_on_a_peers_view(recorded: str) -> None:
     for key in "klmnop":
         expected = verdict("abc", peers_of("abc"), key=key, recorded=recorded)
         assert isinstance(expected, Drop)
-        for peers, row, cramped in product(views, ("ab", "bc", "ca"), "abc"):
-            assert verdict("abc", peers, cramped, key=key, recorded=recorded, targets=row) == expected
+        for peers, target_list, cramped in product(views, ("ab", "bc", "ca"), "abc"):
+            assert verdict("abc", peers, cramped, key=key, recorded=recorded, targets=target_list) == expected
 
 
 def test_a_silent_peer_neither_counts_nor_gets_a_copy() -> None:

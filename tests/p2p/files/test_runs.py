@@ -51,35 +51,38 @@ def test_files_of_earlier_releases_stay_where_they_are(file: str) -> None:
 
 
 def test_the_blocks_of_a_run_lie_together() -> None:
-    rows = targets(file_of(1), 30, 2, ring_of(8))
-    assert [len(set(rows[at : at + 8])) for at in range(0, 30, 8)] == [1] * 4
-    assert len({row[0] for row in rows}) == 4
+    target_lists = targets(file_of(1), 30, 2, ring_of(8))
+    assert [len(set(target_lists[at : at + 8])) for at in range(0, 30, 8)] == [1] * 4
+    assert len({target_list[0] for target_list in target_lists}) == 4
 
 
 @pytest.mark.parametrize("peers", [2, 3, 8])
 @pytest.mark.parametrize("runs_per_peer", [1, 4, 40])
 def test_every_peer_gets_its_share_of_first_copies_and_of_all(peers: int, runs_per_peer: int) -> None:
     for seed in range(10):
-        rows = targets(file_of(seed, 1), peers * runs_per_peer, 2, ring_of(peers))
-        assert all(len(set(row)) == 2 for row in rows)
-        assert max(Counter(row[0] for row in rows).values()) <= 1.1 * runs_per_peer
-        assert max(Counter(node for row in rows for node in row).values()) <= 2.2 * runs_per_peer + 1
+        target_lists = targets(file_of(seed, 1), peers * runs_per_peer, 2, ring_of(peers))
+        assert all(len(set(target_list)) == 2 for target_list in target_lists)
+        assert max(Counter(target_list[0] for target_list in target_lists).values()) <= 1.1 * runs_per_peer
+        assert (
+            max(Counter(node for target_list in target_lists for node in target_list).values())
+            <= 2.2 * runs_per_peer + 1
+        )
 
 
 def test_a_peer_of_more_weight_gets_more() -> None:
     ring = Ring([RingPeer(NodeId("a"), 3.0, ""), RingPeer(NodeId("b"), 1.0, "")])
-    assert Counter(row[0] for row in targets(file_of(1, 1), 8, 1, ring)) == {"a": 6, "b": 2}
+    assert Counter(target_list[0] for target_list in targets(file_of(1, 1), 8, 1, ring)) == {"a": 6, "b": 2}
 
 
 def test_neither_more_blocks_nor_more_replicas_move_a_block() -> None:
-    rows = targets(file_of(1), 100, 2, ring_of(5))
-    assert [row[:2] for row in targets(file_of(1), 900, 8, ring_of(5))[:100]] == rows
+    target_lists = targets(file_of(1), 100, 2, ring_of(5))
+    assert [target_list[:2] for target_list in targets(file_of(1), 900, 8, ring_of(5))[:100]] == target_lists
 
 
 def test_the_copies_of_a_run_lie_in_different_zones() -> None:
     ring = ring_of(7, zones=3)
-    for row in targets(file_of(1, 1), 50, 3, ring):
-        assert len({ring.peer(node).zone for node in row}) == 3
+    for target_list in targets(file_of(1, 1), 50, 3, ring):
+        assert len({ring.peer(node).zone for node in target_list}) == 3
 
 
 def test_a_join_moves_little_of_a_large_file() -> None:

@@ -4,7 +4,7 @@
   holds its output; in a gentle seed it is never lost. The winners that may have read it go with it.
 * A reduce attempt begins only when every map task has a winner, and reads exactly winners, in task order.
 * While nobody comes or goes, a committed run lies at its owner, and on as many peers and in as many zones as
-  its row has. A committed part lies at all its places, and a result with R peers.
+  its target list has. A committed part lies at all its places, and a result with R peers.
 * Runs are freed only after their part was committed.
 * A final record stays, and every record is what its bytes say.
 * What waits anywhere is bounded.
@@ -194,15 +194,17 @@ class Invariants:
         calm_since = self._swarm.disturbed_at + CALM_S
         if calm_since >= job.opened_at.get(stage, 0.0) or any(not n.running for n in self._world.nodes):
             return
-        rows = record.targets(stage)
+        target_lists = record.targets(stage)
         if job.graph[stage].has_shuffle:
             wanted = []
             for partition in self._partitions(job, record, stage):
-                row = rows[partition % len(rows)]
-                wanted += [(partition, owner) for owner in row[:1]]
+                target_list = target_lists[partition % len(target_lists)]
+                wanted += [(partition, owner) for owner in target_list[:1]]
                 run = job.id, stage, task, attempt, partition
                 holders = [node.name for node in self._world.nodes if store_of(node).holds(*run)]
-                if len(holders) < len(row) or self._zone_count(holders) < self._zone_count(row):
+                if len(holders) < len(target_list) or self._zone_count(holders) < self._zone_count(
+                    target_list
+                ):
                     raise Violation(
                         f"task {task} of stage {stage} is committed, and only {holders} hold a run"
                     )

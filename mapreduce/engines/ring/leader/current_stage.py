@@ -148,10 +148,12 @@ class CurrentStage:
         stage = self.run.stage
         index = self.run.stage.index
         opened = record.stages[index]
-        rows = self._tracker.rows(index).rows
+        target_lists = self._tracker.target_lists(index).lists
         local = self._local_homes(stage, record, self.run.suitability.eligible)
         keeping = self._tracker.keeping(index)
-        nodes = list(dict.fromkeys([*(node for row in (*rows, *keeping) for node in row), *local]))
+        nodes = list(
+            dict.fromkeys([*(node for group in (*target_lists, *keeping) for node in group), *local])
+        )
         where = {node: number for number, node in enumerate(nodes)}
         reads = tuple(dict.fromkeys(one.attempt for one in self._inputs if isinstance(one, Piece)))
         if stage.kind is StageKind.REDUCE:
@@ -169,7 +171,7 @@ class CurrentStage:
             borders=opened.borders,
             nodes=tuple(nodes),
             sessions=tuple([self._peers.session(node, view) for node in nodes]),
-            places=tuple([tuple([where[node] for node in row]) for row in rows]),
+            places=tuple([tuple([where[node] for node in target_list]) for target_list in target_lists]),
             homes=tuple([where[node] for node in local]),
             reads=reads,
             members=members,
@@ -205,11 +207,11 @@ class CurrentStage:
                 [home or other for home, other in zip(near, by_ring or near, strict=True)]
             )
         if stage.kind is StageKind.REDUCE:
-            rows = tracker.rows(stage.index - 1)  # a new owner is about to hold its partition
+            lists = tracker.target_lists(stage.index - 1)  # a new owner is about to hold its partition
             holders = [
-                tracker.reducers(stage.index - 1, partition) + rows.of(partition) for partition in tasks
+                tracker.reducers(stage.index - 1, partition) + lists.of(partition) for partition in tasks
             ]
         else:
-            holders = list(map(tracker.rows(stage.index).of, tasks)) if stage.is_parts else []
+            holders = list(map(tracker.target_lists(stage.index).of, tasks)) if stage.is_parts else []
         homes = [next((node for node in nodes if node in eligible.workers), NOBODY) for nodes in holders]
         return eligible.with_pinned(homes)

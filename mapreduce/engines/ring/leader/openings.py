@@ -20,7 +20,7 @@ from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind, StageTallies
 from mapreduce.engines.protocol.stages import Stage, StageGraph
 from mapreduce.engines.ring.replicas.link_shares import shares_of
-from mapreduce.engines.ring.replicas.placement import Rows, draw_rows, holders_ring
+from mapreduce.engines.ring.replicas.placement import TargetLists, draw_target_lists, holders_ring
 from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.packing.specs.spec import JobPlan, PackedColumn, too_many_runs
 from mapreduce.packing.specs.task_counts import too_many_tasks
@@ -36,7 +36,7 @@ def changes_after(
     record: JobRecord,
     *,
     view: View,
-    rows: Callable[[int], Rows],
+    target_lists: Callable[[int], TargetLists],
     samples: Mapping[int, PackedColumn],
     at_s: float,
 ) -> list[Change]:
@@ -45,7 +45,7 @@ def changes_after(
     Args:
         record: It already includes all other changes of the coming proposal.
         view: A new stage draws its targets from these members.
-        rows: It returns an opened stage's current targets, in which lost peers have been replaced.
+        target_lists: It returns an opened stage's current targets, in which lost peers have been replaced.
         samples: If a sampling stage has just completed, it holds the keys that each task has sampled.
         at_s: It is read from the wall clock.
     """
@@ -64,7 +64,7 @@ def changes_after(
                 stage=following, kind=opened.kind, tasks=opened.tasks, partitions=opened.partitions, at_s=at_s
             )
         else:
-            opening = _opening(graph, record, graph[following], view, rows, samples)
+            opening = _opening(graph, record, graph[following], view, target_lists, samples)
             if isinstance(opening, Failure):
                 failure = opening
                 break
@@ -97,7 +97,7 @@ def _opening(
     record: JobRecord,
     stage: Stage,
     view: View,
-    rows: Callable[[int], Rows],
+    target_lists: Callable[[int], TargetLists],
     samples: Mapping[int, PackedColumn],
 ) -> OpenStage | Failure:
     plan = graph.plan
@@ -113,12 +113,12 @@ def _opening(
         return Failure(kind="JobDefinitionError", message=message)
     targets: tuple[tuple[Any, ...], ...] = ()
     if stage.kind is StageKind.REDUCE:
-        targets = rows(stage.index - 1).rows or tuple(record.targets(stage.index - 1))
+        targets = target_lists(stage.index - 1).lists or tuple(record.targets(stage.index - 1))
     elif stage.kind is StageKind.MAP:
         items = partitions if stage.has_shuffle else tasks
-        targets = draw_rows(
+        targets = draw_target_lists(
             record.job, stage.step, items, plan.replicas, holders_ring(view), shares_of(view)
-        ).rows
+        ).lists
     borders = None
     if stage.kind is StageKind.MAP and plan.steps[stage.step].sample_keys and partitions > 1:
         borders = fitting_borders(_borders(samples, partitions), plan.level)

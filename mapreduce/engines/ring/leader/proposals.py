@@ -192,7 +192,7 @@ class Proposals:
             self._graph,
             changed(record, changes),
             view=view,
-            rows=self._tracker.rows,
+            target_lists=self._tracker.target_lists,
             samples=run.samples if run is not None else {},
             at_s=now + self.wall_offset_s,
         )

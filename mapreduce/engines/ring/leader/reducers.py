@@ -16,7 +16,7 @@ worker is invited only while it has room for all that the stage has yet to read,
 what it is expected to write. That holds however many tasks move there, and whichever partition is the large
 one. On small disks, only the last tasks move.
 
-A task that has failed is invited to the next peer of its row, and waits for that copy.
+A task that has failed is invited to the next peer of its target list, and waits for that copy.
 
 An invitation ends when its task has begun elsewhere, its guest has no use for it, or the copy has failed.
 One for a backup lasts until the task has finished. None is recorded: a new leader finds the copies in the
@@ -138,7 +138,7 @@ class Reducers:
 
     def candidates(self, task: int) -> list[NodeId]:
         """Return the peers that hold a task's partition, and those whose copy is worth waiting for."""
-        awaited = list(self._tracker.rows(self._shuffle).of(task)[:1])
+        awaited = list(self._tracker.target_lists(self._shuffle).of(task)[:1])
         invitation = self._invitations.get(task)
         if invitation is not None and invitation.is_retry:
             awaited.append(invitation.guest)
@@ -148,7 +148,8 @@ class Reducers:
     def failed(self, node: NodeId, task: int, workers: Container[NodeId]) -> None:
         """An attempt has failed, perhaps because of its worker: let another one get the partition."""
         tried = {node, *self._pool.avoids(task)}
-        for other in self._tracker.reducers(self._shuffle, task) + self._tracker.rows(self._shuffle).of(task):
+        targets = self._tracker.target_lists(self._shuffle).of(task)
+        for other in self._tracker.reducers(self._shuffle, task) + targets:
             if other in workers and other not in tried:
                 self._invitations[task] = _Invitation(other, is_retry=True)
                 self._order_copies()

@@ -1,13 +1,13 @@
 """Tracks a job's outputs: their intended and actual holders, the copies to make, and losses.
 
-The job's leader uses it. A *target* is a peer that should hold an output, a *row* lists the targets of some
-outputs, and the *holdings* say which peers really have them.
+The job's leader uses it. A *target* is a peer that should hold an output, a *target list* names the targets
+of some outputs, and the *holdings* say which peers really have them.
 
 Theory of operation
 -------------------
-For each stage whose outputs are still needed, the tracker has the rows of targets
+For each stage whose outputs are still needed, the tracker has the target lists
 (`mapreduce.engines.ring.replicas.placement`) and the holdings (`mapreduce.engines.ring.replicas.holdings`).
-Rows are repaired when members join or leave. The resulting difference between targets and holdings
+The lists are repaired when members join or leave. The resulting difference between targets and holdings
 determines:
 
 * *Copies.* A holder pushes an output to each target that lacks it. Outputs with the fewest copies go first.
@@ -15,8 +15,8 @@ determines:
 * *Losses.* An output without holders is marked missing and eventually declared lost
   (`mapreduce.engines.ring.replicas.losses`). Its task then runs again.
 
-Each set of rows sent to workers has a version. A worker reports the version that it has satisfied, which
-implies the holders without listing them. A target that has restarted since may have lost what it
+Each set of target lists sent to workers has a version. A worker reports the version that it has satisfied,
+which implies the holders without listing them. A target that has restarted since may have lost what it
 acknowledged. So no report of a version from before the restart counts for that target, however late it
 arrives.
 
@@ -42,12 +42,13 @@ from mapreduce.engines.protocol.record import JobRecord, Tape, Winner, changed_t
 from mapreduce.engines.protocol.stages import Stage, StageGraph, tape_stage
 from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings
 from mapreduce.engines.ring.replicas.placement import (
-    Row,
-    Rows,
+    TargetList,
+    TargetLists,
+    Zone,
     holders_ring,
     lacks_room,
     output_targets,
-    repair_rows,
+    repair_target_lists,
     zones_of,
 )
 from mapreduce.engines.ring.replicas.restoring import Copies, StageOutputs
@@ -63,14 +64,14 @@ __all__ = ["OutputTracker"]
 
 @dataclass(slots=True)
 class _Version:
-    """A set of rows sent to workers. `duties` lists, by mapper, what each node holds of an output.
+    """A set of target lists sent to workers. `duties` lists, by mapper, what each node holds of an output.
 
     This does not apply to the `forgotten` nodes, which have left or restarted since.
     """
 
     stage: int
-    rows: Rows
-    keeping: tuple[Row, ...]
+    target_lists: TargetLists
+    keeping: tuple[Zone, ...]
     duties: dict[NodeId, list[tuple[NodeId, Coverage]]] = field(default_factory=dict)
     forgotten: set[NodeId] = field(default_factory=set)
 
@@ -93,7 +94,7 @@ class OutputTracker:
         self._kept: dict[int, StageOutputs] = {}
         self._versions: dict[int, _Version] = {}
         self.copies = Copies(job, graph.plan.replicas, config)
-        self._moved: dict[int, dict[int, Row]] = {}
+        self._moved: dict[int, dict[int, TargetList]] = {}
         self._record: JobRecord | None = None
         self._gone_generation = -1
         self._gone_outputs: frozenset[tuple[int, int]] = frozenset()
@@ -123,7 +124,7 @@ class OutputTracker:
         if self._gone_outputs:
             self._gone_generation = -1  # what is reduced meanwhile is not needed any more
         self.copies.forget_stages(self._kept)
-        self._moved = {stage: rows for stage, rows in self._moved.items() if stage in self._kept}
+        self._moved = {stage: lists for stage, lists in self._moved.items() if stage in self._kept}
 
     def _follow_tapes(self, outputs: StageOutputs, tapes: Sequence[Tape | None]) -> None:
         index = tape_stage(outputs.stage.index)
@@ -132,7 +133,7 @@ class OutputTracker:
             return
         if index not in self._kept:
             stage = replace(outputs.stage, index=index, has_shuffle=False, is_parts=True)
-            self._kept[index] = StageOutputs(stage, 0, outputs.rows, Holdings(), 0, [])
+            self._kept[index] = StageOutputs(stage, 0, outputs.target_lists, Holdings(), 0, [])
         kept = self._kept[index]
         kept.items = len(tapes)
         changes = changed_tapes(kept.tapes, tapes)
@@ -173,8 +174,8 @@ class OutputTracker:
         attempts = [winner.attempt if winner else 0 for winner in winners]
         need = bits_of(task for task, won in enumerate(winners) if won is not None and not won.is_empty)
         items = opened.partitions if stage.has_shuffle else opened.tasks
-        rows = Rows(tuple(record.targets(stage.index)))
-        kept = self._kept[stage.index] = StageOutputs(stage, items, rows, Holdings(), need, attempts)
+        target_lists = TargetLists(tuple(record.targets(stage.index)))
+        kept = self._kept[stage.index] = StageOutputs(stage, items, target_lists, Holdings(), need, attempts)
         self._repair(stage.index)  # members may have come or gone since its targets were drawn
         self.copies.is_dirty = True
         return kept
@@ -233,7 +234,9 @@ class OutputTracker:
         offered = self._versions.get(version)
         if offered is None or offered.stage != stage:
             return []
-        targets = output_targets(offered.rows.of(task), worker, self._graph.plan.replicas, offered.keeping)
+        targets = output_targets(
+            offered.target_lists.of(task), worker, self._graph.plan.replicas, offered.keeping
+        )
         return [node for node in targets if node in self._present and node not in offered.forgotten]
 
     def tape_committed(self, stage: int, attempt: int, holders: Iterable[NodeId]) -> None:
@@ -249,11 +252,11 @@ class OutputTracker:
         """Return where a worker has put an output that satisfies a version."""
         if not kept.stage.has_shuffle:
             targets = output_targets(
-                offered.rows.of(task), worker, self._graph.plan.replicas, offered.keeping
+                offered.target_lists.of(task), worker, self._graph.plan.replicas, offered.keeping
             )
             return [(node, WHOLE) for node in targets]
         if worker not in offered.duties:
-            duties = run_duties(offered.rows, kept.items, worker, offered.keeping)
+            duties = run_duties(offered.target_lists, kept.items, worker, offered.keeping)
             offered.duties[worker] = [(node, kept.holdings.coverage(duty)) for node, duty in duties.items()]
         return offered.duties[worker]
 
@@ -300,13 +303,13 @@ class OutputTracker:
         return offered is not None and node in offered.forgotten
 
     def holders(self, stage: int, task: int) -> tuple[NodeId, ...]:
-        """Return the holders of a part, those in its row first."""
+        """Return the holders of a part, those in its target list first."""
         kept = self._kept.get(stage)
         if kept is None:
             return ()
-        row = kept.rows.of(task)
+        targets = kept.target_lists.of(task)
         holding = [n for n in kept.holdings.nodes if is_set(kept.holdings.held_all(n, WHOLE), task)]
-        return tuple(sorted(holding, key=lambda n: (row.index(n) if n in row else len(row), n)))
+        return tuple(sorted(holding, key=lambda n: (targets.index(n) if n in targets else len(targets), n)))
 
     def parts_at(self, stage: int, node: NodeId) -> int:
         """Return the bitmap of the parts, or the numbers of the tapes, that a node holds."""
@@ -329,15 +332,15 @@ class OutputTracker:
         return not any(kept.need & ~kept.holdings.held(node, one) for one in kept.partitions_of(task))
 
     def reducers(self, stage: int, partition: int) -> tuple[NodeId, ...]:
-        """Return the nodes that can reduce a partition: those of its row in order, then the others."""
+        """Return the nodes that can reduce a partition: its targets in order, then the others."""
         kept = self._kept.get(stage)
         if kept is None:
             return ()
-        row = kept.rows.of(partition)
+        target_list = kept.target_lists.of(partition)
         if not kept.need:  # nothing to read: any peer will do
-            return row
-        others = [node for node in kept.holdings.nodes if node not in row]
-        return tuple([node for node in (*row, *others) if self.can_reduce(stage, partition, node)])
+            return target_list
+        others = [node for node in kept.holdings.nodes if node not in target_list]
+        return tuple([node for node in (*target_list, *others) if self.can_reduce(stage, partition, node)])
 
     def spent(self) -> bytes:
         """Return the bitmap of the partitions whose runs the current stage no longer needs."""
@@ -372,20 +375,20 @@ class OutputTracker:
 
     # -- targets ------------------------------------------------------------------------------------------
 
-    def rows(self, stage: int) -> Rows:
-        """The rows of a stage, as repaired."""
+    def target_lists(self, stage: int) -> TargetLists:
+        """The target lists of a stage, as repaired."""
         kept = self._kept.get(stage)
-        return kept.rows if kept is not None else Rows(())
+        return kept.target_lists if kept is not None else TargetLists(())
 
-    def keeping(self, stage: int) -> tuple[Row, ...]:
+    def keeping(self, stage: int) -> tuple[Zone, ...]:
         """Return the peers that keep a copy of the outputs which they compute, by zone."""
         zones = self._able_to_keep(stage)
         kept = self._kept.get(stage)
         if kept is None or not kept.stage.has_shuffle:
             return zones
-        return with_ample_room(zones, kept.rows, kept.expected_bytes, self.free_bytes)
+        return with_ample_room(zones, kept.target_lists, kept.expected_bytes, self.free_bytes)
 
-    def _able_to_keep(self, stage: int) -> tuple[Row, ...]:
+    def _able_to_keep(self, stage: int) -> tuple[Zone, ...]:
         level = self._graph.plan.level
         keeps_runs = self._graph[stage].has_shuffle and level >= OWN_RUNS_LEVEL
         keeps_parts = self._graph[stage].is_parts and level >= OWN_PARTS_LEVEL
@@ -398,15 +401,15 @@ class OutputTracker:
         return offered is not None and offered.keeping != self.keeping(offered.stage)
 
     def new_version(self, stage: int) -> int:
-        """Assign a version to the rows that are about to be sent to workers."""
+        """Assign a version to the target lists that are about to be sent to workers."""
         self.version += 1
-        self._versions[self.version] = _Version(stage, self.rows(stage), self.keeping(stage))
+        self._versions[self.version] = _Version(stage, self.target_lists(stage), self.keeping(stage))
         if len(self._versions) > 256:  # a worker so far behind reports again, with a version that counts
             del self._versions[next(iter(self._versions))]
         return self.version
 
     def on_view(self, view: View) -> bool:
-        """Repair all rows; True if any has moved."""
+        """Repair all target lists; True if any has moved."""
         self._ring = holders_ring(view)
         self._lasting_ring = holders_ring(view, with_silent=True)
         self._present = frozenset(member.id for member in view.ring_members)
@@ -422,28 +425,29 @@ class OutputTracker:
     def _repair(self, index: int) -> bool:
         kept = self._kept[index]
         if index >= FIRST_TAPE_STAGE:  # its stage comes earlier in `_kept`, and is repaired already
-            kept.rows = self.rows(index - FIRST_TAPE_STAGE)
+            kept.target_lists = self.target_lists(index - FIRST_TAPE_STAGE)
             return False
         kept.keeping = self._able_to_keep(index)
         replicas = self._graph.plan.replicas
-        repair = partial(repair_rows, self._job, kept.stage.step)
-        kept.lasting = repair(kept.lasting or kept.rows, replicas, self._lasting_ring, self._present)
-        before, kept.rows = kept.rows, repair(kept.lasting, replicas, self._ring, self._present)
-        changes = {number: row for number, row in enumerate(kept.rows.rows) if row != before.rows[number]}
+        repair = partial(repair_target_lists, self._job, kept.stage.step)
+        kept.lasting = repair(kept.lasting or kept.target_lists, replicas, self._lasting_ring, self._present)
+        before = kept.target_lists.lists
+        kept.target_lists = repair(kept.lasting, replicas, self._ring, self._present)
+        changes = {number: new for number, new in enumerate(kept.target_lists.lists) if new != before[number]}
         if changes:
             self._moved.setdefault(index, {}).update(changes)
         return bool(changes)
 
     def moves_text(self) -> str:
         """The moves that the record does not know yet, in words."""
-        rows = [row for of_stage in self._moved.values() for row in of_stage.values()]
-        nodes = sorted({node for row in rows for node in row})
-        return f"{counted(len(rows), 'group')} of outputs, now at {', '.join(nodes) or 'nobody'}"
+        moved = [targets for of_stage in self._moved.values() for targets in of_stage.values()]
+        nodes = sorted({node for targets in moved for node in targets})
+        return f"{counted(len(moved), 'group')} of outputs, now at {', '.join(nodes) or 'nobody'}"
 
     def take_moves(self) -> list[Change]:
         """The moves that the record does not know yet; forgets them."""
         moved, self._moved = sorted(self._moved.items()), {}
-        return [MoveTargets(stage=stage, rows=tuple(sorted(rows.items()))) for stage, rows in moved]
+        return [MoveTargets(stage=stage, lists=tuple(sorted(lists.items()))) for stage, lists in moved]
 
     @property
     def copies_possible(self) -> int:

@@ -1,16 +1,17 @@
-"""Placement of outputs: rows of intended holders, and how they change with membership.
+"""Placement of outputs: which peers should hold them, and how that changes with membership.
 
 Theory of operation
 -------------------
 A *target* is a peer that should hold an output; records and messages list targets in their field `places`. A
-step has up to `ROWS` rows of targets, and item i (a shuffle partition or a part) belongs to row i modulo
-their number. The state to agree on and re-plan thus stays small however many tasks there are. A step's map
-and reduce stages share their rows, so a part is written where its partition is stored.
+step has up to `MAX_TARGET_LISTS` *target lists*, like Dynamo's preference lists. Item i (a shuffle partition
+or a part) belongs to list i modulo their number. The state to agree on and re-plan thus stays small however
+many tasks there are. A step's map and reduce stages use the same lists, so a part is written where its
+partition is stored.
 
-A row consists of the ring owner of the key (job, step, row) and the next R-1 peers, with even loads and in
-distinct zones if possible. When a target dies or drains, the next peer in the row's preference list is
-appended, by the same rule for zones, so the first survivor moves to the front of the row. A live target is
-never displaced: a returning peer does not get its position back, and its data serves as an extra copy.
+A list consists of the ring owner of the key (job, step, the list's number) and the next R-1 peers, with even
+loads and in distinct zones if possible. When a target dies or drains, the next peer clockwise is appended, by
+the same rule for zones, so the first survivor moves to the front of the list. A live target is never
+displaced: a returning peer does not get its position back, and its data serves as an extra copy.
 
 Loads follow the speeds of links (`mapreduce.engines.ring.replicas.link_shares`). A peer that is marked slow
 is never a target, unless a copy or a zone would be missing without it.
@@ -18,8 +19,8 @@ is never a target, unless a copy or a zone would be missing without it.
 A *silent* target (`membership.view.View.silent`) gets a stand-in by the same rule, so commits and copies
 do not wait for its verdict. It gets its position back if it refutes, so a pause leaves the load even.
 
-A peer that accepts copies keeps the parts which it computes, in place of the row's last peer or of the one in
-its own zone (`output_targets`). So a part crosses the network once for each further copy.
+A peer that accepts copies keeps the parts which it computes, in place of the list's last peer or of the one
+in its own zone (`output_targets`). So a part crosses the network once for each further copy.
 `mapreduce.engines.ring.replicas.run_targets` has the like rule for a shuffle.
 """
 
@@ -45,27 +46,29 @@ __all__ = [
     "FULL",
     "KEEPS_RECORDS",
     "MAKE_ROOM",
+    "MAX_TARGET_LISTS",
     "NAMED",
-    "ROWS",
-    "Rows",
+    "TargetList",
+    "TargetLists",
+    "Zone",
     "avoided_links",
     "blocks_ring",
     "can_hold",
     "can_work",
-    "draw_rows",
+    "draw_target_lists",
     "failing_disks",
     "holders_ring",
     "keepers_ring",
     "lacks_room",
     "output_targets",
-    "repair_rows",
+    "repair_target_lists",
     "why_no_holder",
     "with_reserves",
     "workers_ring",
     "zones_of",
 ]
 
-ROWS = 256
+MAX_TARGET_LISTS = 256
 NAMED = 4
 # Flags in a member's meta, which membership gossips.
 DRAINING = "draining"
@@ -73,7 +76,8 @@ FULL = "full"
 KEEPS_RECORDS = "records"  # the value of `FULL` while specs and votes still fit; otherwise it is "1"
 MAKE_ROOM = "free some space there, raise --max-disk, or start a peer with its --data on another disk"
 
-Row = tuple[NodeId, ...]
+TargetList = tuple[NodeId, ...]
+Zone = tuple[NodeId, ...]
 
 
 def can_hold(member: Member) -> bool:
@@ -171,80 +175,86 @@ _ring_of = lru_cache(maxsize=8)(Ring.of)  # every stage needs one, and members s
 
 
 @dataclass(frozen=True, slots=True)
-class Rows:
-    """A stage's rows of targets."""
+class TargetLists:
+    """A stage's target lists.
 
-    rows: tuple[Row, ...]
+    Attributes:
+        lists: They are indexed by their numbers.
+    """
 
-    def of(self, item: int) -> Row:
+    lists: tuple[TargetList, ...]
+
+    def of(self, item: int) -> TargetList:
         """The targets of a partition or a part, the preferred one first."""
-        return self.rows[item % len(self.rows)] if self.rows else ()
+        return self.lists[item % len(self.lists)] if self.lists else ()
 
     @property
     def nodes(self) -> tuple[NodeId, ...]:
-        """All targets, in the order of the rows."""
-        return tuple(dict.fromkeys(node for row in self.rows for node in row))
+        """All targets, in the order of the lists."""
+        return tuple(dict.fromkeys(node for target_list in self.lists for node in target_list))
 
 
-def draw_rows(
+def draw_target_lists(
     job: str, step: int, items: int, replicas: int, ring: Ring, shares: Mapping[NodeId, float] | None = None
-) -> Rows:
-    """Return fresh rows; all are empty if no peer accepts copies.
+) -> TargetLists:
+    """Return fresh lists; all are empty if no peer accepts copies.
 
     Args:
         items: The stage has this many partitions or parts.
-        replicas: A row has this many targets, or fewer if there are too few peers.
+        replicas: A list has this many targets, or fewer if there are too few peers.
         shares: It gives each peer with a slower link its share, which is below 1. All others have 1.
     """
-    count = min(items, ROWS)
-    keys = [_key(job, step, row) for row in range(count)]
+    count = min(items, MAX_TARGET_LISTS)
+    keys = [_key(job, step, number) for number in range(count)]
     owners = assign(ring, keys, replicas, shares)  # the stage ends when its busiest link is done
-    return Rows(tuple([owners[key] for key in keys]))
+    return TargetLists(tuple([owners[key] for key in keys]))
 
 
-def repair_rows(
-    job: str, step: int, rows: Rows, replicas: int, ring: Ring, present: frozenset[NodeId]
-) -> Rows:
-    """Replace targets that are gone, and fill rows that are too short.
+def repair_target_lists(
+    job: str, step: int, target_lists: TargetLists, replicas: int, ring: Ring, present: frozenset[NodeId]
+) -> TargetLists:
+    """Replace targets that are gone, and fill lists that are too short.
 
     Args:
         ring: Its peers accept copies.
-        present: These are all current members. One that accepts no more copies stays in its row until it can
+        present: These are all current members. One that accepts no more copies stays in its list until it can
             be replaced.
     """
-    repaired: list[Row] = []
-    for number, row in enumerate(rows.rows):
-        staying = tuple([node for node in row if node in ring])
+    repaired: list[TargetList] = []
+    for number, target_list in enumerate(target_lists.lists):
+        staying = tuple([node for node in target_list if node in ring])
         if len(staying) < min(replicas, len(ring)):
             preferred = ring.owners(_key(job, step, number), replicas + len(staying))
             staying += tuple(ring.apart(preferred, staying)[: replicas - len(staying)])
         # Without a replacement, a full or draining peer is better than none.
-        repaired.append(staying or tuple([node for node in row if node in present]))
-    return Rows(tuple(repaired))
+        repaired.append(staying or tuple([node for node in target_list if node in present]))
+    return TargetLists(tuple(repaired))
 
 
-def zones_of(ring: Ring) -> tuple[Row, ...]:
+def zones_of(ring: Ring) -> tuple[Zone, ...]:
     """Return the peers that accept copies, grouped by zone."""
-    zones: dict[str, Row] = {}
+    zones: dict[str, Zone] = {}
     for peer in ring.peers:
         zones[zone_of(peer)] = (*zones.get(zone_of(peer), ()), peer.id)
     return tuple(zones.values())
 
 
-def output_targets(row: Row, runner: NodeId, replicas: int, zones: Iterable[Row] = ()) -> Row:
+def output_targets(
+    target_list: TargetList, runner: NodeId, replicas: int, zones: Iterable[Zone] = ()
+) -> TargetList:
     """Return the targets of a part.
 
-    The peer that computed it comes first if it is in the row or in `zones`, or if the row is empty.
+    The peer that computed it comes first if it is in the list or in `zones`, or if the list is empty.
 
     Args:
         zones: These peers, grouped by zone, keep the parts that they compute.
     """
     own_zone = next((zone for zone in zones if runner in zone), ())
-    if row and runner not in row and not own_zone:
-        return row
-    others = sorted([node for node in row if node != runner], key=own_zone.__contains__)
+    if target_list and runner not in target_list and not own_zone:
+        return target_list
+    others = sorted([node for node in target_list if node != runner], key=own_zone.__contains__)
     return (runner, *others[: replicas - 1])
 
 
-def _key(job: str, step: int, row: int) -> str:
-    return f"{job}/{step}/{row}"
+def _key(job: str, step: int, number: int) -> str:
+    return f"{job}/{step}/{number}"

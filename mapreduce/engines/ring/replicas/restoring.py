@@ -6,8 +6,8 @@ number of pending orders is bounded, so repair never starves the job. A partitio
 reduce (`mapreduce.engines.ring.leader.reducers`) is copied in the same way, after all repairs.
 
 Targets and holdings are compared every `retry_s`, so no missing copy depends on an event to be noticed: a
-holder may go before its output is committed, or fill up without being in any row. `is_dirty` only brings the
-next comparison forward.
+holder may go before its output is committed, or fill up without being in any target list. `is_dirty` only
+brings the next comparison forward.
 
 Orders and replies may be lost. An order is resent until it is answered; the holder recognises duplicates by
 their number. After a timeout the order is abandoned, since another holder may do better. Its late answer
@@ -33,7 +33,7 @@ from mapreduce.engines.protocol.messages import CopyOrder, most_attempts
 from mapreduce.engines.protocol.record import Tape, Winner
 from mapreduce.engines.protocol.stages import Stage
 from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings
-from mapreduce.engines.ring.replicas.placement import Row, Rows
+from mapreduce.engines.ring.replicas.placement import TargetList, TargetLists, Zone
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs
 from membership.ring import Ring
 from membership.view import NodeId
@@ -52,14 +52,14 @@ class StageOutputs:
 
     Attributes:
         items: The stage has this many partitions or parts.
-        rows: They name the current targets, with stand-ins for the silent ones.
+        target_lists: They name the current targets, with stand-ins for the silent ones.
         need: It has a bit for each task whose winner has an output.
         attempts: It holds each task's winning attempt, or 0 if the task has none.
         reduced: The parts of these partitions are committed, so their runs are no longer needed.
         is_merged: One task reduces all partitions, so the first one's targets are to hold them all.
         may_be_freed: Peers delete such runs before the step ends; see
             `mapreduce.engines.ring.replicas.spent_runs`.
-        lasting: It holds the rows without stand-ins, or None before the first repair.
+        lasting: It holds the target lists without stand-ins, or None before the first repair.
         keeping: These peers, grouped by zone, may keep the runs that they compute.
         input_bytes: The stage's tasks read this much. It is 0 unless this leader has run the stage.
         run_bytes: One partition of one map output has this mean size, among the tasks in `sized_for`.
@@ -71,15 +71,15 @@ class StageOutputs:
 
     stage: Stage
     items: int
-    rows: Rows
+    target_lists: TargetLists
     holdings: Holdings
     need: int
     attempts: list[int]
     reduced: frozenset[int] = frozenset()
     is_merged: bool = False
     may_be_freed: bool = False
-    lasting: Rows | None = None
-    keeping: tuple[Row, ...] = ()
+    lasting: TargetLists | None = None
+    keeping: tuple[Zone, ...] = ()
     input_bytes: int = 0
     run_bytes: float = 0.0
     sized_for: int = 0
@@ -111,7 +111,9 @@ class StageOutputs:
     def lacking_runs(self, partition: int) -> dict[NodeId, int]:
         """Return the tasks whose run of a partition each target has yet to get."""
         held = {node: self.holdings.held(node, partition) for node in self.holdings.nodes}
-        return lacking_runs(self.rows.of(0 if self.is_merged else partition), self.need, held, self.keeping)
+        return lacking_runs(
+            self.target_lists.of(0 if self.is_merged else partition), self.need, held, self.keeping
+        )
 
     def partitions_of(self, task: int) -> Sequence[int]:
         """Return the partitions that a reduce task reads."""
@@ -298,10 +300,10 @@ class Copies:
 
     def _wanted_runs(self, kept: StageOutputs) -> list[_Wanted]:
         """Return the runs that the targets of partitions lack."""
-        alike: dict[tuple[Row, int], list[int]] = {}
+        alike: dict[tuple[TargetList, int], list[int]] = {}
         for partition in range(kept.items):
             if partition not in kept.reduced:
-                alike.setdefault((kept.rows.of(partition), kept.holdings.kind(partition)), []).append(
+                alike.setdefault((kept.target_lists.of(partition), kept.holdings.kind(partition)), []).append(
                     partition
                 )
         lacks = [
@@ -353,8 +355,8 @@ class Copies:
         wanted: dict[NodeId, int] = {}
         for task in numbers_in(kept.need & ~levels[copies]):
             short = copies - sum(is_set(levels[level], task) for level in range(1, copies + 1))
-            row = kept.rows.of(task)
-            lacking = [node for node in row if not is_set(kept.holdings.held_all(node, WHOLE), task)]
+            target_list = kept.target_lists.of(task)
+            lacking = [node for node in target_list if not is_set(kept.holdings.held_all(node, WHOLE), task)]
             for node in lacking[:short]:
                 wanted[node] = wanted.get(node, 0) | 1 << task
         return [
@@ -433,7 +435,7 @@ def _is_needed(copy: _Copy, kept: StageOutputs) -> bool:
     """Whether some of a copy is still lacking at its target."""
     to = copy.order.to
     if not kept.stage.has_shuffle:
-        return any(to in kept.rows.of(task) for task in copy.order.tasks)
+        return any(to in kept.target_lists.of(task) for task in copy.order.tasks)
     return any(
         kept.guests.get(partition) == to or copy.tasks & kept.lacking_runs(partition).get(to, 0)
         for partition in copy.order.partitions

@@ -12,7 +12,7 @@ from mapreduce.engines.protocol.messages import Offer
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
-from mapreduce.engines.ring.replicas.placement import Rows, output_targets
+from mapreduce.engines.ring.replicas.placement import TargetLists, output_targets
 from mapreduce.engines.ring.replicas.run_targets import run_duties
 from mapreduce.engines.ring.worker.held import WHOLE, Held, Partitions
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
@@ -78,12 +78,16 @@ class StageOffer:
         )
         self.setup: StageSetup = setup if before is None else before.setup
         names = offer.nodes
-        self.rows = Rows(tuple([tuple([names[index] for index in row]) for row in offer.places]))
+        self.target_lists = TargetLists(
+            tuple([tuple([names[index] for index in one]) for one in offer.places])
+        )
         self._keeping = [tuple([names[index] for index in zone]) for zone in offer.keeping]
         self.has_shuffle = offer.kind is StageKind.MAP and not self.setup.map_only
         # Nothing reads such outputs before the stage ends. With a limit of calls, they would hold permits.
         self.may_gather = self.has_shuffle and not step.map_concurrency
-        self._duties = run_duties(self.rows, offer.partitions, me, self._keeping) if self.has_shuffle else {}
+        self._duties = (
+            run_duties(self.target_lists, offer.partitions, me, self._keeping) if self.has_shuffle else {}
+        )
 
     def continues(self, offer: Offer) -> bool:
         """Whether another offer is of the same stage with the same inputs.
@@ -139,5 +143,7 @@ class StageOffer:
             return {}
         if self.has_shuffle and not held.has_tape:
             return self._duties or None
-        targets = output_targets(self.rows.of(held.task), self._me, self._plan.replicas, self._keeping)
+        targets = output_targets(
+            self.target_lists.of(held.task), self._me, self._plan.replicas, self._keeping
+        )
         return dict.fromkeys(targets, WHOLE)

@@ -270,9 +270,9 @@ class WorkerJob:
         for held in list(self.attempts.by_number.values()):
             if held.phase in (Phase.PUSHING, Phase.FINISHED):
                 self._pushes.owe(held, self._stage, now)
-        # The leader may know of a silence before we do: all we see is a holder that is in no row.
+        # The leader may know of a silence before we do: all we see is a holder that is in no target list.
         holders = frozenset(one.id for one in view.ring_members if can_hold(one))
-        self._perhaps_silent = holders.difference(self._stage.rows.nodes)
+        self._perhaps_silent = holders.difference(self._stage.target_lists.nodes)
         self._cancel_needless()
         self._find_own(view)
         self.claiming.anew(now)

@@ -199,7 +199,7 @@ def test_the_current_stage_is_not_dropped() -> None:
 
 
 def test_places_move_and_new_nodes_get_names() -> None:
-    record = then(led(maps()), MoveTargets(stage=0, rows=((1, (C, A)),)))
+    record = then(led(maps()), MoveTargets(stage=0, lists=((1, (C, A)),)))
     assert record.targets(0) == [(A, B), (C, A)]
 
 

@@ -78,15 +78,15 @@ def test_a_job_begins_to_run_with_its_first_stage() -> None:
 @pytest.mark.parametrize(
     "change",
     [
-        MoveTargets(stage=1, rows=((0, (C,)),)),
-        MoveTargets(stage=0, rows=((2, (A,)),)),
+        MoveTargets(stage=1, lists=((0, (C,)),)),
+        MoveTargets(stage=0, lists=((2, (A,)),)),
         Lost(stage=1, tasks=(LostTask(task=0, attempt=100),)),
         Lost(stage=0, tasks=(LostTask(task=3, attempt=100), LostTask(task=-1, attempt=100))),
         Finish(stages=1, at_s=1.0),
         OpenStage(stage=2, kind=StageKind.MAP, tasks=1, partitions=1),
         OpenStage(stage=0, kind=StageKind.MAP, tasks=1, partitions=1),
     ],
-    ids=["no stage", "no row", "no stage lost", "no task", "not complete", "too early", "open already"],
+    ids=["no stage", "no list", "no stage lost", "no task", "not complete", "too early", "open already"],
 )
 def test_a_change_that_fits_nothing_changes_nothing(change: Change) -> None:
     record = then(led(maps()), commit(0))

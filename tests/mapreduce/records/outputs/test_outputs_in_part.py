@@ -20,7 +20,7 @@ from tests.mapreduce.engines.ring.worker.test_worker import (
 
 def test_an_output_is_not_held_while_one_of_its_partitions_lies_nowhere() -> None:
     tracker = a_tracker(replicas=1)
-    nodes = tracker.rows(0).nodes
+    nodes = tracker.target_lists(0).nodes
     assert set(tracker.finished(0, 0, 1, nodes[0])) == set(nodes)
     assert tracker.is_held(0, 0)
     tracker.forget(nodes[1])

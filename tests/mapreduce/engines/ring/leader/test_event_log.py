@@ -58,7 +58,7 @@ def test_the_log_tells_of_losses_elections_and_repairs() -> None:
     swarm.task_s = 0.5
     swarm.submit(plan(tasks=60))
     swarm.run_until(lambda: swarm.done() >= 20)
-    victim = next(n for row in swarm.record().targets(0) for n in row if n != node(0))
+    victim = next(n for target_list in swarm.record().targets(0) for n in target_list if n != node(0))
     swarm.kill(int(victim[1:]))
     swarm.run_until(lambda: swarm.record().stage == 1)
     survivor = next(peer for peer in swarm.peers if peer not in (victim, node(0)))

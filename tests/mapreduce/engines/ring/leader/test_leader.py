@@ -225,7 +225,7 @@ def test_what_a_peer_that_is_gone_had_in_hand_is_given_to_others(status: Status,
     run = leader._stage.run
     assert run is not None
     assert {attempt.worker for attempt in run.pool.attempts.values()} == {A, C}
-    assert B not in {place for row in leader._tracker.rows(0).rows for place in row}
+    assert B not in {place for target_list in leader._tracker.target_lists(0).lists for place in target_list}
 
 
 def test_who_comes_is_told_what_there_is_to_do() -> None:

@@ -255,11 +255,13 @@ def test_a_peer_that_accepts_no_copies_keeps_no_part() -> None:
     assert swarm.holders(0, 0) == [C, D]
 
 
-def test_the_parts_of_an_earlier_releases_job_go_to_their_rows() -> None:
+def test_the_parts_of_an_earlier_releases_job_go_to_their_target_lists() -> None:
     swarm = swarm_with([block(f"{task}", A, size_bytes=1000 * MB) for task in range(8)], task_s=0.05)
     swarm.submit(converting(8, level=26))
     record = swarm.commit()
-    assert [swarm.holders(0, task) for task in range(8)] == [sorted(row) for row in record.targets(0)]
+    assert [swarm.holders(0, task) for task in range(8)] == [
+        sorted(target_list) for target_list in record.targets(0)
+    ]
 
 
 @pytest.mark.parametrize(("speed_of_a", "backups"), [(MB, 0), (MB // 10, 1)])

@@ -14,7 +14,9 @@ def half_done(tasks: int = 120) -> tuple[FakeSwarm, int]:
     swarm.task_s = 0.3
     swarm.submit(plan(tasks=tasks, partitions=4))
     swarm.run_until(lambda: swarm.done() >= 20)
-    return swarm, next(int(one[1:]) for row in swarm.record().targets(0) for one in row if one != node(0))
+    return swarm, next(
+        int(one[1:]) for target_list in swarm.record().targets(0) for one in target_list if one != node(0)
+    )
 
 
 def test_commits_go_on_and_all_outputs_get_two_other_holders() -> None:
@@ -26,7 +28,9 @@ def test_commits_go_on_and_all_outputs_get_two_other_holders() -> None:
     assert swarm.done() >= 35
     assert not swarm.leader().lacks_copies
     for task in [task for task, winner in enumerate(record.stages[0].winners) if winner is not None]:
-        assert all(len(set(row) & set(swarm.holders(0, task))) == 2 for row in record.targets(0))
+        assert all(
+            len(set(target_list) & set(swarm.holders(0, task))) == 2 for target_list in record.targets(0)
+        )
     assert swarm.commit(limit_s=10.0).totals.maps_run_again == 0
 
 

@@ -61,7 +61,9 @@ def test_map_outputs_lie_at_r_places_and_parts_too() -> None:
     swarm.submit(plan(tasks=10, partitions=4, replicas=3))
     swarm.run_until(lambda: swarm.record().stage == 1)
     for task in range(10):
-        assert set(swarm.holders(0, task)) == {n for row in swarm.record().targets(0) for n in row}
+        assert set(swarm.holders(0, task)) == {
+            n for target_list in swarm.record().targets(0) for n in target_list
+        }
     swarm.commit()
     for part in range(4):
         assert len(swarm.holders(1, part)) == 3

@@ -1,8 +1,8 @@
 """Where outputs lie while peers come and go: copies are made again, and maps only when every copy is gone.
 
-A place that dies, drains, is full or whose disk fails gives its turn to the next peer of its row; one that
-restarts on its disk counts again, one that is only suspected never stopped; with too few peers a job warns,
-or refuses if it was told to.
+A place that dies, drains, is full or whose disk fails gives its turn to the next peer of its target list; one
+that restarts on its disk counts again, one that is only suspected never stopped; with too few peers a job
+warns, or refuses if it was told to.
 """
 
 from __future__ import annotations
@@ -23,11 +23,11 @@ def test_a_worker_that_waits_for_a_dead_place_is_released() -> None:
     swarm = FakeSwarm(4)
     swarm.submit(plan(tasks=8))
     swarm.run_until(lambda: swarm.record().stage == 0)
-    victim = next(n for row in swarm.record().targets(0) for n in row if n != node(0))
+    victim = next(n for target_list in swarm.record().targets(0) for n in target_list if n != node(0))
     swarm.kill(int(victim[1:]))
     record = swarm.commit()
     assert record.totals.maps_run_again == 0
-    assert victim not in {n for row in record.targets(0) for n in row}
+    assert victim not in {n for target_list in record.targets(0) for n in target_list}
 
 
 def test_the_copies_of_a_dead_peer_are_made_again() -> None:
@@ -35,13 +35,13 @@ def test_the_copies_of_a_dead_peer_are_made_again() -> None:
     swarm.task_s = 0.5
     swarm.submit(plan(tasks=60))
     swarm.run_until(lambda: swarm.done() >= 20)
-    victim = next(n for row in swarm.record().targets(0) for n in row if n != node(0))
+    victim = next(n for target_list in swarm.record().targets(0) for n in target_list if n != node(0))
     swarm.kill(int(victim[1:]))
     swarm.run_until(lambda: swarm.record().stage == 1)
-    for partition, row in enumerate(swarm.record().targets(0)):
-        assert len(row) == 2
+    for partition, target_list in enumerate(swarm.record().targets(0)):
+        assert len(target_list) == 2
         for task in range(60):
-            assert set(row) <= set(swarm.holders(0, task)), f"map {task}, partition {partition}"
+            assert set(target_list) <= set(swarm.holders(0, task)), f"map {task}, partition {partition}"
     swarm.commit()
 
 
@@ -138,7 +138,7 @@ def test_a_draining_peer_hands_its_copies_on_and_may_leave() -> None:
     swarm.task_s = 0.5
     swarm.submit(plan(tasks=60, partitions=2))
     swarm.run_until(lambda: swarm.done() >= 20)
-    victim = next(n for row in swarm.record().targets(0) for n in row if n != node(0))
+    victim = next(n for target_list in swarm.record().targets(0) for n in target_list if n != node(0))
     worker = swarm.peers[victim].worker
     swarm.change(int(victim[1:]), meta=((DRAINING, "1"),))
     swarm.call(victim, worker.drain(swarm.now))
@@ -159,10 +159,10 @@ def test_a_full_peer_takes_no_copies() -> None:
     swarm.change(2, meta=((FULL, "1"),))
     swarm.submit(plan(tasks=12, partitions=6))
     swarm.commit()
-    assert node(2) not in {n for row in swarm.record().targets(0) for n in row}
+    assert node(2) not in {n for target_list in swarm.record().targets(0) for n in target_list}
 
 
-def test_a_place_whose_disk_fails_gives_its_turn_to_the_next_peer_of_the_row() -> None:
+def test_a_place_whose_disk_fails_gives_its_turn_to_the_next_peer_of_the_list() -> None:
     swarm = FakeSwarm(4)
     swarm.submit(plan(tasks=12, partitions=6))
     swarm.run_until(lambda: swarm.done() >= 1)
@@ -170,7 +170,7 @@ def test_a_place_whose_disk_fails_gives_its_turn_to_the_next_peer_of_the_row() -
     assert any(victim != name for name in swarm.record().targets(0)[0])
     swarm.failing.add(victim)
     record = swarm.commit(limit_s=10)
-    assert all(victim not in row and len(row) == 2 for row in record.targets(0))
+    assert all(victim not in target_list and len(target_list) == 2 for target_list in record.targets(0))
     assert record.totals.maps_run_again == 0
     assert [line for line in swarm.events if victim in line and "refuses" in line] == [
         f"refuses {victim}: cannot store copies, its disk fails: Input/output error"
@@ -190,7 +190,7 @@ def test_when_every_disk_fails_the_places_stay_and_the_stall_says_why() -> None:
     swarm.submit(plan(tasks=6, partitions=2))
     swarm.failing.update(swarm.peers)
     swarm.run_for(25.0)
-    assert all(row for row in swarm.record().targets(0))
+    assert all(target_list for target_list in swarm.record().targets(0))
     stalls = [event.text for event in swarm.announced if isinstance(event, e.Stalled)]
     assert "no peer takes copies (n0: Input/output error, " in stalls[-1]
     swarm.failing.clear()

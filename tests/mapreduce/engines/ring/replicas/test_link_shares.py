@@ -9,7 +9,12 @@ import pytest
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
 from mapreduce.engines.ring.replicas.link_shares import LINK, Link, is_dispensable, shares_of
-from mapreduce.engines.ring.replicas.placement import avoided_links, blocks_ring, draw_rows, holders_ring
+from mapreduce.engines.ring.replicas.placement import (
+    avoided_links,
+    blocks_ring,
+    draw_target_lists,
+    holders_ring,
+)
 from membership.features import said_of_us
 from membership.view import Member, View
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan
@@ -49,9 +54,13 @@ def test_a_slower_link_gets_only_the_partitions_that_it_finishes_in_time(
     partitions: int, owned: list[int], replicas: int
 ) -> None:
     view = view_of(10, 10, 10, 3)
-    rows = draw_rows("job", 0, partitions, replicas, holders_ring(view), shares_of(view)).rows
-    assert [sum(row[0] == node(number) for row in rows) for number in range(4)] == owned
-    assert all(len(set(row)) == replicas for row in rows)
+    target_lists = draw_target_lists(
+        "job", 0, partitions, replicas, holders_ring(view), shares_of(view)
+    ).lists
+    assert [
+        sum(target_list[0] == node(number) for target_list in target_lists) for number in range(4)
+    ] == owned
+    assert all(len(set(target_list)) == replicas for target_list in target_lists)
 
 
 def test_a_slow_peer_gets_copies_if_a_copy_or_a_zone_needs_it() -> None:

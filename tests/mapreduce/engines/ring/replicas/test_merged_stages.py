@@ -73,5 +73,5 @@ def test_a_guest_gets_all_partitions_and_none_may_be_freed() -> None:
 
 def test_all_partitions_are_copied_to_the_targets_of_the_first() -> None:
     runs = tracker_of(reducing()[0])._kept[0]
-    assert len({runs.rows.of(partition) for partition in range(8)}) > 1
+    assert len({runs.target_lists.of(partition) for partition in range(8)}) > 1
     assert all(runs.lacking_runs(partition) == runs.lacking_runs(0) for partition in range(8))

@@ -25,14 +25,14 @@ def a_tracker(replicas: int) -> OutputTracker:
     tracker = OutputTracker(StageGraph(job_plan), job, swarm.view, JobsConfig())
     tracker.follow(swarm.record())
     assert tracker.new_version(0) == 1
-    assert len(tracker.rows(0).nodes) > 2
+    assert len(tracker.target_lists(0).nodes) > 2
     return tracker
 
 
 def test_a_report_of_which_a_part_may_lie_nowhere_does_not_count_until_a_new_version_is_satisfied() -> None:
     """Else its worker, told that all is well, would drop the only output that is whole."""
     tracker = a_tracker(replicas=1)
-    nodes = tracker.rows(0).nodes
+    nodes = tracker.target_lists(0).nodes
     tracker.forget(nodes[0])
     assert tracker.finished(0, 0, 1, nodes[1]) == ()
     assert not tracker.is_held(0, 0)
@@ -44,7 +44,7 @@ def test_a_report_of_which_a_part_may_lie_nowhere_does_not_count_until_a_new_ver
 @pytest.mark.parametrize("forgotten", [0, 1])
 def test_a_report_counts_for_the_other_places_where_they_hold_everything(forgotten: int) -> None:
     tracker = a_tracker(replicas=2)
-    nodes = tracker.rows(0).nodes
+    nodes = tracker.target_lists(0).nodes
     tracker.forget(nodes[forgotten])
     assert set(tracker.finished(0, 0, 1, nodes[2])) == {*nodes} - {nodes[forgotten]}
     assert tracker.is_held(0, 0)
@@ -67,17 +67,17 @@ def commit(tracker: OutputTracker, *tasks: int) -> NodeId:
     for task in tasks:
         assert tracker.finished(0, task, tracker.version, node(0))
         tracker.committed(0, task, 10 + task, is_empty=False)
-    return tracker.rows(0).of(0)[0]
+    return tracker.target_lists(0).of(0)[0]
 
 
 def test_a_partition_can_be_reduced_where_the_outputs_of_all_winners_lie() -> None:
     _, tracker = of_three_tasks()
     place = commit(tracker, 0)
-    outsider = next(node(number) for number in range(4) if node(number) not in tracker.rows(0).of(0))
+    outsider = next(node(number) for number in range(4) if node(number) not in tracker.target_lists(0).of(0))
     assert tracker.can_reduce(0, 0, place)
     assert not tracker.can_reduce(0, 0, outsider)
     assert not tracker.can_reduce(1, 0, place)
-    assert tracker.reducers(0, 0) == tracker.rows(0).of(0)
+    assert tracker.reducers(0, 0) == tracker.target_lists(0).of(0)
     tracker.committed(0, 1, 11, is_empty=True)  # there is nothing to hold
     assert tracker.can_reduce(0, 0, place)
     tracker.committed(0, 2, 12, is_empty=False)
@@ -90,7 +90,7 @@ def test_a_partition_can_be_reduced_where_the_outputs_of_all_winners_lie() -> No
 def test_of_what_a_peer_says_it_holds_only_outputs_of_winners_count() -> None:
     _, tracker = of_three_tasks()
     commit(tracker, 0, 1)
-    for place in tracker.rows(0).nodes:
+    for place in tracker.target_lists(0).nodes:
         tracker.forget(place)
     assert tracker.gone() == {(0, 0), (0, 1)}
     before = tracker.generation
@@ -116,7 +116,7 @@ def test_what_is_given_up_is_taken_back_by_name() -> None:
 
 def test_a_peer_that_was_forgotten_is_in_doubt_until_there_is_a_new_version() -> None:
     _, tracker = of_three_tasks()
-    place, other = tracker.rows(0).of(0)
+    place, other = tracker.target_lists(0).of(0)
     tracker.forget(place)
     assert (tracker.is_forgotten(place), tracker.is_forgotten(other)) == (True, False)
     tracker.new_version(0)
@@ -137,22 +137,26 @@ def test_places_that_move_are_told_to_the_record_once() -> None:
     swarm, tracker = of_three_tasks()
     assert not tracker.on_view(swarm.view)
     assert tracker.take_moves() == []
-    before, gone = tracker.rows(0), tracker.rows(0).of(0)[0]
+    before, gone = tracker.target_lists(0), tracker.target_lists(0).of(0)[0]
     swarm.change(int(gone[1:]), status=Status.DEAD)
     generation = tracker.generation
     assert tracker.on_view(swarm.view)
     assert tracker.generation > generation
-    moved = [(number, row) for number, row in enumerate(tracker.rows(0).rows) if row != before.rows[number]]
-    assert gone not in tracker.rows(0).nodes
+    moved = [
+        (number, target_list)
+        for number, target_list in enumerate(tracker.target_lists(0).lists)
+        if target_list != before.lists[number]
+    ]
+    assert gone not in tracker.target_lists(0).nodes
     assert gone not in tracker.finished(0, 0, 1, node(0))
-    assert tracker.take_moves() == [MoveTargets(stage=0, rows=tuple(moved))]
+    assert tracker.take_moves() == [MoveTargets(stage=0, lists=tuple(moved))]
     assert tracker.take_moves() == []
 
 
 def test_what_finishes_again_lies_where_the_last_report_says_and_old_reports_are_news() -> None:
     swarm, tracker = of_three_tasks()
     before = tracker.generation
-    first, full = tracker.rows(0).of(0)
+    first, full = tracker.target_lists(0).of(0)
     tracker.finished(0, 0, 1, first)
     assert tracker.generation == before  # nobody is waiting for this yet
     swarm.change(int(full[1:]), meta=((FULL, ""),))
@@ -173,7 +177,7 @@ def test_a_copy_that_is_missing_is_ordered_once_and_anew_when_its_place_begins_a
     tracker.missing(place, 0, [0])
     ((source, order),) = tracker.orders(swarm.now)
     assert (order.to, order.tasks, order.attempts) == (place, (0,), (10,))
-    assert source in tracker.rows(0).nodes
+    assert source in tracker.target_lists(0).nodes
     assert tracker.orders(swarm.now) == tracker.copies.unanswered(swarm.now) == []
     assert tracker.copies.unanswered(swarm.now + JobsConfig().retry_s) == [(source, order)]
     tracker.forget(place)
@@ -189,39 +193,39 @@ def test_a_copy_that_is_missing_is_ordered_once_and_anew_when_its_place_begins_a
 def test_only_what_the_record_still_needs_is_kept() -> None:
     swarm, tracker = of_three_tasks()
     commit(tracker, 0, 1, 2)
-    for place in tracker.rows(0).nodes:
+    for place in tracker.target_lists(0).nodes:
         tracker.forget(place)
     assert len(tracker.gone()) == 3
     swarm.run_until(lambda: swarm.record().stage == 1)
     record = swarm.record()
     winner = Winner(attempt=1, worker=0)
     reduces = replace(record.stages[1], winners=(winner,) * 2)
-    swarm.change(int(tracker.rows(0).of(0)[0][1:]), status=Status.DEAD)
+    swarm.change(int(tracker.target_lists(0).of(0)[0][1:]), status=Status.DEAD)
     tracker.on_view(swarm.view)
     tracker.follow(replace(record, stages=(record.stages[0], reduces)))
     assert {stage for stage, _ in tracker.gone()} == {1}  # all partitions of the maps are reduced
     dropped = replace(record.stages[0], is_dropped=True, winners=())
     tracker.follow(replace(record, stages=(dropped, record.stages[1])))
-    assert tracker.rows(0).rows == ()
+    assert tracker.target_lists(0).lists == ()
     assert {move.stage for move in tracker.take_moves() if isinstance(move, MoveTargets)} <= {1}
 
 
 def test_places_that_have_gone_before_a_leader_came_are_replaced_when_it_reads_the_record() -> None:
     swarm, tracker = of_three_tasks()
-    gone = tracker.rows(0).of(0)[0]
+    gone = tracker.target_lists(0).of(0)[0]
     swarm.change(int(gone[1:]), status=Status.DEAD)
     later = OutputTracker(StageGraph(swarm.plans["0" * 32]), "0" * 32, swarm.view, JobsConfig())
     later.follow(swarm.record())
-    assert gone not in later.rows(0).nodes
+    assert gone not in later.target_lists(0).nodes
     assert later.copies_possible == 2
 
 
 def test_who_holds_a_part_is_said_in_the_order_of_its_places() -> None:
     _, tracker = of_three_tasks(is_map_only=True)
-    runner = next(node(number) for number in range(4) if node(number) not in tracker.rows(0).of(0))
-    first, second = tracker.rows(0).of(0)
+    runner = next(node(number) for number in range(4) if node(number) not in tracker.target_lists(0).of(0))
+    first, second = tracker.target_lists(0).of(0)
     assert tracker.finished(0, 0, 1, runner) == (first, second)
-    assert tracker.finished(0, 1, 1, second) == output_targets(tracker.rows(0).of(1), second, 2)
+    assert tracker.finished(0, 1, 1, second) == output_targets(tracker.target_lists(0).of(1), second, 2)
     tracker.committed(0, 0, 10, is_empty=False)
     held = HeldGroup(stage=0, partitions=(), tasks=(0,), attempts=(10,))
     tracker.inventory(runner, [held])
@@ -234,7 +238,7 @@ def test_who_holds_a_part_is_said_in_the_order_of_its_places() -> None:
 @pytest.mark.parametrize("is_map_only", [False, True])
 def test_a_copy_is_made_if_its_holder_goes_between_a_tasks_end_and_its_commit(is_map_only: bool) -> None:
     swarm, tracker = of_three_tasks(is_map_only=is_map_only)
-    staying, going = tracker.rows(0).of(0)
+    staying, going = tracker.target_lists(0).of(0)
     assert tracker.finished(0, 0, tracker.version, staying)
     tracker.forget(going)
     swarm.change(int(going[1:]), status=Status.DEAD)

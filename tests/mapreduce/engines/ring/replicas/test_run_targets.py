@@ -10,7 +10,7 @@ from mapreduce.bitmaps import bits_of
 from mapreduce.engines.protocol.effects import Push
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, StageKind
-from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, Row, Rows
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, TargetList, TargetLists, Zone
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs, run_duties, with_ample_room
 from membership.features import LEVEL, OWN_RUNS_LEVEL, said_of_us
 from membership.view import NodeId
@@ -18,40 +18,40 @@ from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
 
 NODES = A, B, C, D, E = tuple(map(node, range(5)))
 ZONINGS = [[(one,) for one in NODES], [NODES], [(A, B), (C, D, E)], [(A, B), (C, D), (E,)]]
-ROWS = [row for replicas in (1, 2, 3) for row in permutations(NODES, replicas)]
+TARGET_LISTS = [target_list for replicas in (1, 2, 3) for target_list in permutations(NODES, replicas)]
 MAPS, PARTITIONS = 10, 5
 
 
-def is_as_safe(holders: set[NodeId], row: Row, zones: list[Row]) -> bool:
-    used, least = (sum(not set(nodes).isdisjoint(zone) for zone in zones) for nodes in (holders, row))
-    return row[0] in holders and len(holders) >= len(row) and used >= least
+def is_as_safe(holders: set[NodeId], target_list: TargetList, zones: list[Zone]) -> bool:
+    used, least = (sum(not set(nodes).isdisjoint(zone) for zone in zones) for nodes in (holders, target_list))
+    return target_list[0] in holders and len(holders) >= len(target_list) and used >= least
 
 
 @pytest.mark.parametrize("zones", ZONINGS)
-def test_a_fresh_run_has_the_copies_and_zones_of_its_row_and_needs_no_repair(zones: list[Row]) -> None:
-    for row in ROWS:
+def test_a_fresh_run_has_the_copies_and_zones_of_its_list_and_needs_no_repair(zones: list[Zone]) -> None:
+    for target_list in TARGET_LISTS:
         for mapper in NODES:
-            places = set(run_duties(Rows((row,)), 1, mapper, zones))
-            assert len(places) == len(row)
-            assert is_as_safe(places, row, zones)
-            assert not any(lacking_runs(row, 1, dict.fromkeys(places, 1), zones).values())
+            places = set(run_duties(TargetLists((target_list,)), 1, mapper, zones))
+            assert len(places) == len(target_list)
+            assert is_as_safe(places, target_list, zones)
+            assert not any(lacking_runs(target_list, 1, dict.fromkeys(places, 1), zones).values())
 
 
 @pytest.mark.parametrize("zones", ZONINGS)
-def test_repair_restores_copies_and_zones_whichever_peers_hold_a_run(zones: list[Row]) -> None:
+def test_repair_restores_copies_and_zones_whichever_peers_hold_a_run(zones: list[Zone]) -> None:
     leaver = node(9)
     tasks = [{leaver, *some} for count in range(4) for some in combinations(NODES, count)]
     held = {one: bits_of(t for t, some in enumerate(tasks) if one in some) for one in (leaver, *NODES)}
-    for row in ROWS:
-        lacking = lacking_runs(row, held[leaver], held, zones)
+    for target_list in TARGET_LISTS:
+        lacking = lacking_runs(target_list, held[leaver], held, zones)
         for task, holders in enumerate(tasks):
-            copies = {one for one in row if lacking[one] >> task & 1}
-            assert is_as_safe(holders - {leaver} | copies, row, zones)
-            assert bool(copies) != is_as_safe(holders - {leaver}, row, zones)
+            copies = {one for one in target_list if lacking[one] >> task & 1}
+            assert is_as_safe(holders - {leaver} | copies, target_list, zones)
+            assert bool(copies) != is_as_safe(holders - {leaver}, target_list, zones)
 
 
-def test_a_mapper_that_accepts_no_copies_sends_to_the_whole_row() -> None:
-    assert run_duties(Rows(((A, B),)), 2, C, [(A,), (B,)]) == {A: (0, 1), B: (0, 1)}
+def test_a_mapper_that_accepts_no_copies_sends_to_the_whole_list() -> None:
+    assert run_duties(TargetLists(((A, B),)), 2, C, [(A,), (B,)]) == {A: (0, 1), B: (0, 1)}
 
 
 def mapped(
@@ -86,11 +86,11 @@ def test_a_run_crosses_once_for_each_further_copy_and_a_new_leader_adds_none(rep
     assert sent_runs(swarm) == (replicas - 1) * MAPS * PARTITIONS
 
 
-def test_the_runs_of_an_earlier_releases_job_go_to_their_whole_rows() -> None:
+def test_the_runs_of_an_earlier_releases_job_go_to_their_whole_lists() -> None:
     swarm = mapped(level=OWN_RUNS_LEVEL - 1)
-    rows = swarm.record().targets(0)
+    target_lists = swarm.record().targets(0)
     for name, peer in swarm.peers.items():
-        duty = tuple(partition for partition, row in enumerate(rows) if name in row)
+        duty = tuple(partition for partition, target_list in enumerate(target_lists) if name in target_list)
         assert list(peer.stored.values()) == [{duty}] * MAPS
 
 
@@ -137,14 +137,14 @@ def test_a_reduce_task_that_fails_on_its_only_holder_is_tried_on_another_peer() 
 
 
 @pytest.mark.parametrize("zones", [[(A,), (C,)], [(B,), (C,)]])
-def test_a_row_with_a_peer_that_is_short_of_room_gets_all_runs(zones: list[Row]) -> None:
-    assert run_duties(Rows(((A, B),)), 1, C, zones) == {A: (0,), B: (0,)}
+def test_a_list_with_a_peer_that_is_short_of_room_gets_all_runs(zones: list[Zone]) -> None:
+    assert run_duties(TargetLists(((A, B),)), 1, C, zones) == {A: (0,), B: (0,)}
     assert lacking_runs((A, B), 0b11, {A: 0b01, C: 0b11}, zones) == {A: 0b10, B: 0b11}
 
 
 @pytest.mark.parametrize(("peer", "share_bytes"), [(A, 200), (B, 100), (D, 100)])
-def test_a_peer_needs_room_for_three_times_its_rows_and_at_least_one(peer: NodeId, share_bytes: int) -> None:
-    rows = Rows(((A, B), (C, A)))
+def test_a_peer_needs_room_for_three_times_its_lists_and_at_least_one(peer: NodeId, share_bytes: int) -> None:
+    target_lists = TargetLists(((A, B), (C, A)))
     zones = ((peer,), (E,))
-    assert with_ample_room(zones, rows, 200, {peer: 3 * share_bytes}) == zones
-    assert with_ample_room(zones, rows, 200, {peer: 3 * share_bytes - 1}) == ((E,),)
+    assert with_ample_room(zones, target_lists, 200, {peer: 3 * share_bytes}) == zones
+    assert with_ample_room(zones, target_lists, 200, {peer: 3 * share_bytes - 1}) == ((E,),)
