@@ -187,6 +187,7 @@ MOVED = {
     "mapreduce.tables": "mapreduce.records.readers.tables",
     "mapreduce.tasks.attempts.running": "mapreduce.tasks.attempts.order_running",
     "mapreduce.tasks.attempts.slices": "mapreduce.tasks.attempts.slice_records",
+    "mapreduce.tasks.caching.turns": "mapreduce.tasks.caching.work_locks",
     "mapreduce.tasks.call_pool": "mapreduce.extensions.calls.direct.call_pool",
     "mapreduce.tasks.given_paths": "mapreduce.tasks.noticing.given_paths",
     "mapreduce.tasks.hooks": "mapreduce.tasks.noticing.hooks",

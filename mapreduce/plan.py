@@ -53,7 +53,7 @@ OWN_PEER_VARIABLE = "RINGREDUCE_OWN_PEER"
 # On a ring, a task finds a cache's folders among its side files: under these prefixes and the cache's name.
 CACHE_TABLES = "@cache/"
 CACHE_SPOOL = "@spool/"
-CACHE_FULL_MARK = "full"  # a file in a spool, which says why the ring cannot take its logs
+CACHE_FULL_FILE = "full"  # a file in a spool, which says why the ring cannot take its logs
 DEFAULT_KEEP_IN = ".ringreduce"
 DEFAULT_KEEP_TTL_S = 7 * 86400.0
 DEFAULT_KEEP_BYTES = 20 << 30

@@ -49,20 +49,20 @@ class Ring:
         peers: They are sorted by id.
     """
 
-    __slots__ = ("_positions", "_slot_of", "_slots", "_zone_sizes", "peers")
+    __slots__ = ("_number_of", "_numbers", "_positions", "_zone_sizes", "peers")
 
     def __init__(self, peers: Iterable[RingPeer] = ()) -> None:
         self.peers = tuple(sorted(peers, key=lambda peer: peer.id))
-        self._slot_of: dict[NodeId, int] = {}
+        self._number_of: dict[NodeId, int] = {}
         self._zone_sizes = Counter(map(zone_of, self.peers))
         points: list[int] = []
-        for slot, peer in enumerate(self.peers):
-            if self._slot_of.setdefault(peer.id, slot) != slot:
+        for number, peer in enumerate(self.peers):
+            if self._number_of.setdefault(peer.id, number) != number:
                 raise ValueError(f"peer {peer.id} was given twice")
-            points += [position << 32 | slot for position in peer_positions(peer)]
+            points += [position << 32 | number for position in peer_positions(peer)]
         points.sort()  # plain integers: by position, then by slot, which is by id
         self._positions = array("Q", [point >> 32 for point in points])
-        self._slots = array("I", [point & 0xFFFF_FFFF for point in points])
+        self._numbers = array("I", [point & 0xFFFF_FFFF for point in points])
 
     @classmethod
     def of(cls, peers: Iterable[Placeable]) -> Ring:
@@ -78,16 +78,16 @@ class Ring:
         A smaller ring gives all its peers. Raises ``ValueError`` for ``n`` < 1 and ``EmptyRing`` if there are
         no peers.
         """
-        if not self._slot_of:
+        if not self._number_of:
             raise EmptyRing(f"no peer owns {key!r}: the ring has no peers")
-        return tuple([self.peers[slot].id for slot in self._owner_slots(key_position(key), n)])
+        return tuple([self.peers[number].id for number in self._owner_numbers(key_position(key), n)])
 
     def apart(self, nodes: Iterable[NodeId], beside: Collection[NodeId]) -> list[NodeId]:
         """The ``nodes`` that are not in ``beside``: those of its least used zones first, else in order."""
         turns: defaultdict[str, Iterator[int]] = defaultdict(count)
         present = filter(self.__contains__, dict.fromkeys(chain(beside, nodes)))
-        turn = {node: next(turns[zone_of(self.peer(node))]) for node in present}
-        return sorted((node for node in turn if node not in beside), key=turn.__getitem__)
+        round_ = {node: next(turns[zone_of(self.peer(node))]) for node in present}
+        return sorted((node for node in round_ if node not in beside), key=round_.__getitem__)
 
     def share(self, peer_id: NodeId) -> float:
         """The fraction of the key space that ``peer_id`` owns first; ``KeyError`` where it is not here."""
@@ -98,43 +98,43 @@ class Ring:
 
         Raises ``KeyError`` where the peer is not on the ring.
         """
-        for index in self._indexes(self._slot_of[peer_id]):
+        for index in self._indexes(self._number_of[peer_id]):
             end = self._positions[index]
             before = self._positions[index - 1]  # index 0 wraps to the last point by itself
             yield end, (end - before) % CIRCLE if len(self._positions) > 1 else CIRCLE
 
     def owner_at(self, position: int) -> NodeId:
         """The first owner of a position (0 ≤ position < 2**64); ``EmptyRing`` if there are no peers."""
-        if not self._slot_of:
+        if not self._number_of:
             raise EmptyRing("no peer owns any position: the ring has no peers")
-        return self.peers[self._slots[self._successor(position)]].id
+        return self.peers[self._numbers[self._successor(position)]].id
 
     def walk(self, position: int) -> Iterator[RingPeer]:
         """Every peer once, clockwise from ``position`` (0 ≤ position < 2**64)."""
-        for _, slot in self._walk(self._successor(position)):
-            yield self.peers[slot]
+        for _, number in self._walk(self._successor(position)):
+            yield self.peers[number]
 
     def explain(self, key: str | bytes, n: int = 1) -> list[str]:
         """Why ``owners(key, n)`` is what it is, one readable step a line."""
         position = key_position(key)
         lines = [f"key {key!r} is at {position:#018x}, {position / CIRCLE:.2%} of the way round"]
-        if not self._slot_of:
+        if not self._number_of:
             return [*lines, "the ring is empty: no peer owns it"]
-        wanted = self._owner_slots(position, n)
-        open_slots = set(wanted)
-        rank_of = {slot: rank for rank, slot in enumerate(wanted, start=1)}
-        for index, slot in self._walk(self._successor(position)):
-            peer = self.peers[slot]
+        wanted = self._owner_numbers(position, n)
+        open_numbers = set(wanted)
+        rank_of = {number: rank for rank, number in enumerate(wanted, start=1)}
+        for index, number in self._walk(self._successor(position)):
+            peer = self.peers[number]
             zone = f" in zone {peer.zone}" if peer.zone else ""
             point = f"point {self._positions[index]:#018x} belongs to {peer.id}{zone}"
-            if slot in open_slots:
-                lines.append(f"{point}: owner {rank_of[slot]}")
-                open_slots.discard(slot)
+            if number in open_numbers:
+                lines.append(f"{point}: owner {rank_of[number]}")
+                open_numbers.discard(number)
             else:
                 lines.append(f"{point}: skipped, another owner is in zone {peer.zone}")
-            if not open_slots:
+            if not open_numbers:
                 break
-        zones = Counter(self.peers[slot].zone for slot in wanted)
+        zones = Counter(self.peers[number].zone for number in wanted)
         if repeated := sorted(zone for zone, count in zones.items() if zone and count > 1):
             lines.append(f"too few zones for {n} owners: {', '.join(repeated)} used more than once")
         if len(wanted) < n:
@@ -143,18 +143,18 @@ class Ring:
 
     def peer(self, peer_id: NodeId) -> RingPeer:
         """The peer as the ring keeps it; ``KeyError`` where it is not on the ring."""
-        return self.peers[self._slot_of[peer_id]]
+        return self.peers[self._number_of[peer_id]]
 
     def points(self) -> Iterator[tuple[int, NodeId]]:
         """All points clockwise from zero as (position, peer id)."""
-        for position, slot in zip(self._positions, self._slots, strict=True):
-            yield position, self.peers[slot].id
+        for position, number in zip(self._positions, self._numbers, strict=True):
+            yield position, self.peers[number].id
 
     def __len__(self) -> int:
-        return len(self._slot_of)
+        return len(self._number_of)
 
     def __contains__(self, peer_id: object) -> bool:
-        return peer_id in self._slot_of
+        return peer_id in self._number_of
 
     # -- the walk ----------------------------------------------------------------------------------
 
@@ -165,22 +165,22 @@ class Ring:
 
     def _walk(self, start: int) -> Iterator[tuple[int, int]]:
         """Each peer once, clockwise from index ``start``, as (index of its first point met, slot)."""
-        slots = self._slots
-        peers = len(self._slot_of)
+        numbers = self._numbers
+        peers = len(self._number_of)
         seen: set[int] = set()
-        for index in chain(range(start, len(slots)), range(start)):
-            slot = slots[index]
-            if slot not in seen:
-                seen.add(slot)
-                yield index, slot
+        for index in chain(range(start, len(numbers)), range(start)):
+            number = numbers[index]
+            if number not in seen:
+                seen.add(number)
+                yield index, number
                 if len(seen) == peers:
                     return
 
-    def _owner_slots(self, position: int, n: int) -> list[int]:
+    def _owner_numbers(self, position: int, n: int) -> list[int]:
         """The slots of the first ``n`` owners, round by round over the zones."""
         if n < 1:
             raise ValueError(f"{n} owners were asked for; it must be at least 1")
-        n = min(n, len(self._slot_of))
+        n = min(n, len(self._number_of))
         full_rounds = self._full_rounds(n)
         # There are nearly always enough zones, and then their sizes are not needed.
         sizes = self._zone_sizes.values() if full_rounds else ()
@@ -188,18 +188,18 @@ class Ring:
         rounds: list[list[int]] = [[] for _ in range(full_rounds + 1)]
         taken: dict[str, int] = {}
         complete = 0
-        for _, slot in self._walk(self._successor(position)):
-            zone = zone_of(self.peers[slot])
-            turn = taken.get(zone, 0)
-            taken[zone] = turn + 1
-            if turn > full_rounds:
+        for _, number in self._walk(self._successor(position)):
+            zone = zone_of(self.peers[number])
+            round_ = taken.get(zone, 0)
+            taken[zone] = round_ + 1
+            if round_ > full_rounds:
                 continue
-            rounds[turn].append(slot)
-            if turn < full_rounds:
+            rounds[round_].append(number)
+            if round_ < full_rounds:
                 complete += 1
             if complete == due_in_full_rounds and complete + len(rounds[full_rounds]) >= n:
                 break
-        return [slot for turn in rounds for slot in turn][:n]
+        return [number for round_ in rounds for number in round_][:n]
 
     def _full_rounds(self, n: int) -> int:
         """The number of complete rounds over the zones before the ``n``-th owner; 0 with enough zones."""
@@ -210,12 +210,12 @@ class Ring:
             rounds += 1
         return rounds
 
-    def _indexes(self, slot: int) -> list[int]:
+    def _indexes(self, number: int) -> list[int]:
         """The sorted indices of the points of the peer in ``slot``."""
         indexes = []
-        for position in peer_positions(self.peers[slot]):
+        for position in peer_positions(self.peers[number]):
             index = bisect_left(self._positions, position)
-            while self._slots[index] != slot:
+            while self._numbers[index] != number:
                 index += 1
             indexes.append(index)
         return sorted(indexes)

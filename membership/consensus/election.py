@@ -122,7 +122,7 @@ class Election:
         self._suspected: frozenset[NodeId] = frozenset()
         self._gone: frozenset[NodeId] = frozenset()
         self._health = 0
-        self._turn_at = inf  # when our turn to poll has come, while DOUBTING
+        self._poll_at = inf  # when our turn to poll has come, while DOUBTING
         self._poll_until = inf
         self._poll = 0
         self._silent: set[NodeId] = set()  # members that hear no leader, in this poll
@@ -199,17 +199,17 @@ class Election:
             case Phase.FOLLOWING:
                 if self._doubts(now):
                     self.phase = Phase.DOUBTING
-                    self._turn_at = now + self._turn_s()
+                    self._poll_at = now + self._poll_delay_s()
                     return self.tick(now)
             case Phase.DOUBTING:
                 if not self._doubts(now):
                     self.phase = Phase.FOLLOWING
-                elif self._turn_at <= now:
+                elif self._poll_at <= now:
                     return self._ask(now)
             case Phase.POLLING:
                 if self._poll_until <= now:
                     self.phase = Phase.DOUBTING
-                    self._turn_at = now + self._config.stagger_s + self._turn_s()
+                    self._poll_at = now + self._config.stagger_s + self._poll_delay_s()
             case Phase.LEADING:
                 if self._beat_at <= now:
                     return self._beat(now)
@@ -225,7 +225,7 @@ class Election:
             case Phase.FOLLOWING:
                 return self._doubt_at()
             case Phase.DOUBTING:
-                return self._turn_at
+                return self._poll_at
             case Phase.POLLING:
                 return self._poll_until
             case Phase.LEADING:
@@ -257,19 +257,19 @@ class Election:
         patience_s = self._silence_s() - self._config.heartbeat_s
         return self.leader is not None and now - self._heard_at < patience_s
 
-    def _turn_s(self) -> float:
+    def _poll_delay_s(self) -> float:
         """Return how long to wait for the candidates ranked before us."""
         nodes = [member.node for member in self._members]
         count = len(nodes)
         if self._me not in nodes:
-            turn = count
+            rank = count
         elif self.leader in nodes:
-            turn = (nodes.index(self._me) - nodes.index(self.leader) - 1) % count
+            rank = (nodes.index(self._me) - nodes.index(self.leader) - 1) % count
         else:
-            turn = nodes.index(self._me)
+            rank = nodes.index(self._me)
         if self._health >= self._config.ill_health:
-            turn += count
-        return turn * self._config.stagger_s
+            rank += count
+        return rank * self._config.stagger_s
 
     # ------------------------------------------------------------------ polling
 

@@ -41,7 +41,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import can_hold, lacks_room
 from mapreduce.packing.specs.spec import RingCache
-from mapreduce.plan import CACHE_FULL_MARK
+from mapreduce.plan import CACHE_FULL_FILE
 from mapreduce.system.whole_files import discard
 from membership.swim.effects import Event, MemberDied, MemberJoined, MemberLeft, MemberReturned
 from membership.swim.swim import Swim
@@ -132,7 +132,7 @@ class CacheService(Service):
     def start(self, now: float) -> Sequence[Effect]:
         """Publish what the peer's last process has left."""
         for cache in self._spools.on_disk():
-            discard(os.path.join(self._spools.path(cache), CACHE_FULL_MARK))  # it may be long out of date
+            discard(os.path.join(self._spools.path(cache), CACHE_FULL_FILE))  # it may be long out of date
             self._catch_up([cache], now)
         return ()
 

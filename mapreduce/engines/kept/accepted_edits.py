@@ -33,10 +33,10 @@ from mapreduce.tasks.caching.notes import (
     COLUMNS,
     FULL_RUN,
     METHOD,
+    PREVIEW,
     REDONE,
     SAMPLE,
     SIDE_FILE,
-    TRIAL,
     TYPE,
     is_note,
     note,
@@ -101,7 +101,7 @@ def decided(
     if not is_trial:
         notes.append(note(FULL_RUN))
     elif own is None:
-        notes.append(note(TRIAL))
+        notes.append(note(PREVIEW))
     stored = _notes(used)
     return replace(
         cached,
@@ -238,7 +238,7 @@ def _offers(cached: Cached, lineages: Sequence[list[Stored]]) -> list[list[Store
 
 
 def _is_trial(lineage: Sequence[Stored]) -> bool:
-    return all(note(TRIAL) in one.ingredients and note(FULL_RUN) not in one.ingredients for one in lineage)
+    return all(note(PREVIEW) in one.ingredients and note(FULL_RUN) not in one.ingredients for one in lineage)
 
 
 def _glimpse(lineage: Sequence[Stored], now_ns: int) -> str:

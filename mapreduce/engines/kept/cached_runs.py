@@ -47,12 +47,12 @@ __all__ = ["JobCaches", "has_versions", "run_with_caches"]
 
 def run_with_caches(engine: Engine, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
     """Like `Engine.run`, for a job that has caches."""
-    refuse_while_loading()  # before it waits for a turn that its own job may hold
+    refuse_while_loading()  # before it waits for a lock that its own job may hold
     options = options.copy()
     with ExitStack() as stack:
         tell = options.get("on_message") or say
         caches = JobCaches(engine.caches(options), stack, tell, is_local=engine.is_local)
-        caches.take_turns(job, inputs, options)
+        caches.await_same_work(job, inputs, options)
         job = caches.opened_for(job, options)
         if not engine.is_local:
             options.pop("keep_in", None)  # it has only named this machine's caches
@@ -81,15 +81,15 @@ class JobCaches:
         self._uses: dict[str, CacheUse] = {}
         self._before: dict[str, Summary] = {}
 
-    def take_turns(self, job: Job, inputs: Sequence[str], options: RunOptions) -> None:
+    def await_same_work(self, job: Job, inputs: Sequence[str], options: RunOptions) -> None:
         """Wait for running jobs that would pay for the same rows. A look at a few rows waits for none."""
         if _limit_of(job, options):
             return
         sources = _sources_of(job, inputs)
         for name in sorted({cached.name for cached in _caches_of(job)}):
             work = blake2b(ascii((name, sources)).encode(), digest_size=16).hexdigest()
-            turn = self._caches.turn(work, options.get("name") or "", partial(self._tell_wait, name))
-            self._stack.enter_context(turn)
+            on_wait = partial(self._tell_wait, name)
+            self._stack.enter_context(self._caches.after_same_work(work, options.get("name") or "", on_wait))
 
     def _tell_wait(self, name: str, other: str) -> None:
         kind, command = ("process", "kill") if self._is_local else ("job", "ringreduce cancel")

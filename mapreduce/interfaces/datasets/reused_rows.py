@@ -16,7 +16,7 @@ from time import monotonic, thread_time
 from typing import Any
 
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
-from mapreduce.tasks.division.pace import COST_SHARE, VALUE_COST_S
+from mapreduce.tasks.division.pace import COST_FRACTION, VALUE_COST_S
 
 __all__ = ["as_given"]
 
@@ -40,7 +40,7 @@ def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
     def passed_on(keep: int) -> Iterator[Any]:
         while len(waiting) > keep:
             snapshot = waiting.popleft()
-            changing.update(snapshot.changed_parts())
+            changing.update(snapshot.changed_ids())
             yield snapshot.copy(changing) if changing else snapshot.row
 
     for count, row in enumerate(rows, 1):
@@ -48,9 +48,9 @@ def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
         waiting.append(RowSnapshot(row))
         cost_s += VALUE_COST_S + 2 * (thread_time() - copying_at)  # comparing costs as much
         allowance_s = ALLOWANCE_S if count > LEAST_ROWS else FIRST_ALLOWANCE_S
-        is_costly = cost_s > allowance_s + COST_SHARE * (monotonic() - began_at)
+        is_costly = cost_s > allowance_s + COST_FRACTION * (monotonic() - began_at)
         if is_costly and count > 1 and not changing:
-            changing.update(*(snapshot.changed_parts() for snapshot in waiting))
+            changing.update(*(snapshot.changed_ids() for snapshot in waiting))
             if not changing:
                 break
         if size is None or len(waiting) == size:

@@ -102,7 +102,7 @@ class AttemptDivision(AttemptCalls):
             self,
             tapes=order.tapes,
             allowance_s=self._allowance_s(order),
-            declared_share=self._declared_share(order),
+            declared_fraction=self._declared_fraction(order),
             setup_s=self._setup_s,
             may_fork=is_reducer and not limit_of_reduces(self._planned_step),
         )
@@ -404,7 +404,7 @@ class AttemptDivision(AttemptCalls):
             tasks, size_bytes = self._setup.partitions, order.size_bytes
         return max(LEAST_ALLOWANCE_S, STAGE_ALLOWANCE_S / tasks + BYTE_ALLOWANCE_S * size_bytes)
 
-    def _declared_share(self, order: MapOrder | ReduceOrder) -> float:
+    def _declared_fraction(self, order: MapOrder | ReduceOrder) -> float:
         """The tasks of a wide stage share the allowances of the fewer tasks that it would otherwise have."""
         step = self._planned_step
         if isinstance(order, MapOrder):

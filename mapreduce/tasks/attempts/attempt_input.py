@@ -159,8 +159,8 @@ class AttemptInput:
         left = length_hint(self._inside) if self._batch is not None else 0
         return self._records_read - left == 1
 
-    def spot(self, *, is_frozen: bool = False) -> tuple[Any, ...]:
-        """Return all that `position` and the progress depend on. A frozen spot does not follow the reader."""
+    def cursor(self, *, is_frozen: bool = False) -> tuple[Any, ...]:
+        """Return all that `position` and the progress depend on. A frozen one does not follow the reader."""
         inside = self._inside
         if is_frozen and inside is not None:
             inside = repeat(None, length_hint(inside))
@@ -168,9 +168,9 @@ class AttemptInput:
         origin = vars(context).get("input_path"), context._part_path, context._origin
         return self._batch, inside, self._keys, counts, origin, self._fragment and self._fragment.place
 
-    def return_to(self, spot: tuple[Any, ...]) -> None:
-        """Go to a spot. The reader may only go on from its own, which is not frozen."""
-        self._batch, self._inside, self._keys, counts, origin, place = spot
+    def return_to(self, cursor: tuple[Any, ...]) -> None:
+        """Go to a cursor. The reader may only go on from its own, which is not frozen."""
+        self._batch, self._inside, self._keys, counts, origin, place = cursor
         path, context._part_path, context._origin = origin
         self._index, self._records_read, self._batch_records, self._bytes_read = counts
         if path is None:

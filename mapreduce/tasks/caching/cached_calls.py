@@ -278,12 +278,12 @@ class CachedCalls:
         if self._cached.refused_tags:
             entries = [one for one in entries if not has_tag(one.result, self._cached.refused_tags)]
         result, loading = self._first_loading(entries)
-        if self._redo is None or not loading or not self._is_refused(loading[0]):
+        if self._redo is None or not loading or not self._needs_redo(loading[0]):
             return result, loading
         latest = _or_fail_job(partial(self._store.entries, wants_latest=True), keys)
         if latest and self._is_of_this_run(latest[0]):  # another process has replaced it
             return self._first_loading(latest)
-        return _MISSING, [loading[0], *filter(self._is_refused_too, loading[1:])]
+        return _MISSING, [loading[0], *filter(self._needs_redo_too, loading[1:])]
 
     def _first_loading(self, entries: list[Entry]) -> tuple[Any, Sequence[Entry]]:
         """Return the first result that loads, and the entries from there on."""
@@ -303,7 +303,7 @@ class CachedCalls:
     def _is_of_this_run(self, entry: Entry) -> bool:
         return entry.version == self._cached.version and entry.time_ns >= self._cached.began_ns
 
-    def _is_refused(self, entry: Entry) -> bool:
+    def _needs_redo(self, entry: Entry) -> bool:
         if self._is_of_this_run(entry):
             return False
         result = self._opened(entry.result)  # a copy, since the test may change it
@@ -312,7 +312,7 @@ class CachedCalls:
         except Exception as error:  # to skip the row would drop a paid result
             self._refuse(f"has a redo= that fails for the result {short_repr(result)}: {error_line(error)}")
 
-    def _is_refused_too(self, entry: Entry) -> bool:
+    def _needs_redo_too(self, entry: Entry) -> bool:
         """An entry behind a refused one may be a good result of another version, which must stay."""
         with suppress(Exception):  # the test was not written for that version's results
             return self._test(self._opened(entry.result))

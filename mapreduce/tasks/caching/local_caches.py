@@ -32,7 +32,7 @@ from mapreduce.tasks.caching.result_tables import (
     version_in_name,
     write_table,
 )
-from mapreduce.tasks.caching.turns import turn
+from mapreduce.tasks.caching.work_locks import work_lock
 
 __all__ = ["DAMAGED", "LocalCaches", "folder_name", "grouped", "has_room", "version_of_log", "write_tables"]
 
@@ -124,14 +124,14 @@ class LocalCaches:
                     found += first_results(entries, version, count - len(found), without)
         return found
 
-    def turn(
+    def after_same_work(
         self,
         work: str,
         job_name: str,  # noqa: ARG002  # here a job ends with its process
         on_wait: Callable[[str], object],
     ) -> AbstractContextManager[None]:
-        """See `mapreduce.tasks.caching.turns`."""
-        return turn(os.path.join(self._root, f"{work}.turn"), on_wait)
+        """See `mapreduce.tasks.caching.work_locks`."""
+        return work_lock(os.path.join(self._root, f"{work}.turn"), on_wait)
 
     def remove(self, name: str) -> None:
         """Remove a cache, or raise `UsageError` if a run uses it."""

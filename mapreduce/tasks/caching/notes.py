@@ -21,12 +21,12 @@ __all__ = [
     "MENDED",
     "METHOD",
     "OPENED_BY",
+    "PREVIEW",
     "READ",
     "REDONE",
     "SAMPLE",
     "SIDE_FILE",
     "STORED_BY",
-    "TRIAL",
     "TYPE",
     "USED_BY",
     "is_note",
@@ -37,14 +37,14 @@ __all__ = [
 # The kinds of notes that tasks store, and their words.
 ACCEPTED = "accepted"  # in hex, the earlier versions that a text of `ignore_edits` has named
 COLUMNS = "columns"  # the names in a row, in order
-FULL_RUN = "full run"  # none; it cancels `TRIAL`
+FULL_RUN = "full run"  # none; it cancels `PREVIEW`
 METHOD = "method"  # such as "map"
 READ = "read"  # a `reads.Read`
 REDONE = "redone"  # `Cached.began_ns` of a run with `redo`
 SAMPLE = "sample"  # a result, as shortened text, and its tags in hex
 SIDE_FILE = "side file"  # its name, and the digest of its content
 STORED_BY = "stored by"  # a project, on a ring; see `projects`
-TRIAL = "trial"  # none; `show`, `take` or a limit has begun the version
+PREVIEW = "trial"  # none; `show`, `take` or a limit has begun the version
 TYPE = "type"  # a column, and the type of one of its values
 # Those that clients store.
 FAILED = "failed"  # a `changed_reads.Lack`

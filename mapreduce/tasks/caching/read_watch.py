@@ -54,7 +54,7 @@ __all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
 
 MAX_NOTED = 32  # files, or variables of one origin, for each cache
 MAX_NAMES = 10_000  # of paths and variables that are looked at, for each cache
-MAX_LOOKS = 4  # at one of them, since a library may ask first
+MAX_INSPECTIONS = 4  # at one of them, since a library may ask first
 MAX_LISTINGS = 64  # of the environment
 MAX_USES = 1_000  # so many files are compared with the rows in flight
 _ALL_CACHES = ""
@@ -114,7 +114,9 @@ class ReadWatch:
         self._project = current_directory() or os.sep
         self._began_s = time.time()
         self._caches = {_ALL_CACHES: CallReads()}
-        self._looks: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(Counter)  # by running caches
+        self._inspections: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(
+            Counter
+        )  # by running caches
         self._uses = 0
         self._named_by: dict[str, set[bytes]] = {}  # the keys of the rows that have named each file
         self._observer = Observer(self)
@@ -156,7 +158,7 @@ class ReadWatch:
             ]
 
     def _on_variable(self, name: str, is_listed: bool) -> None:
-        if is_listed or not isinstance(name, str) or not self._deserves_look(name):
+        if is_listed or not isinstance(name, str) or not self._may_inspect(name):
             return
         if users := self._current_users():
             if users != self._users:  # the observer tells each variable once
@@ -166,7 +168,7 @@ class ReadWatch:
 
     def _on_variables(self, is_copy: bool) -> None:
         # Each class of settings lists them a few times.
-        if not is_copy and self._deserves_look("=", MAX_LISTINGS) and self._current_users():
+        if not is_copy and self._may_inspect("=", MAX_LISTINGS) and self._current_users():
             self._heard["variables"](is_copy)
 
     def _on_variable_set(self, name: str) -> None:
@@ -181,17 +183,17 @@ class ReadWatch:
                 user.found[VARIABLE, name] = _Found(state_of_variable(name, os.environ.get(name)), PEER)
                 self._tell_all()
 
-    def _deserves_look(self, name: str, most: int = MAX_LOOKS) -> bool:
+    def _may_inspect(self, name: str, most: int = MAX_INSPECTIONS) -> bool:
         if self.is_setting_up:
             return True
-        looks = self._current_looks()
-        if looks[name] >= most or len(looks) >= MAX_NAMES:
+        inspections = self._current_inspections()
+        if inspections[name] >= most or len(inspections) >= MAX_NAMES:
             return False
-        looks[name] += 1
+        inspections[name] += 1
         return True
 
-    def _current_looks(self) -> Counter[str]:
-        return self._looks[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
+    def _current_inspections(self) -> Counter[str]:
+        return self._inspections[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
 
     def _current_users(self) -> list[CallReads]:
         if self.is_setting_up or _is_in_getter(sys._getframe()):
@@ -245,7 +247,7 @@ class ReadWatch:
             with suppress(OSError):  # the task may have removed its current directory
                 self._note_write(self._on_client(path)[0])
             return False
-        return self._uses < MAX_USES and self._deserves_look(path) and bool(self._current_users())
+        return self._uses < MAX_USES and self._may_inspect(path) and bool(self._current_users())
 
     def use(self, use: PathUse, *, is_word: bool = False) -> None:
         """See `Scope.use`. With `is_word`, the path is a guess from a command line."""
@@ -309,7 +311,7 @@ class ReadWatch:
         naming = {key for key, row in rows.items() if is_named_by([row], path)}
         if not naming:
             return False
-        self._current_looks().pop(path, None)  # they are for the next row
+        self._current_inspections().pop(path, None)  # they are for the next row
         self._named_by[path] = naming | self._named_by.get(path, set())
         return len(self._named_by[path]) == 1
 

@@ -178,14 +178,14 @@ class LogWriter:
         self._ingredients = ingredients
         self._descriptor: int | None = None
         self._syncer: RestingThread | None = None
-        self._is_resting = threading.Event()
+        self._is_released = threading.Event()
         self._sync_error: OSError | None = None
         self.path = ""
 
     def open(self) -> int:
         """Be ready to append, and return the log's descriptor."""
         if self._sync_error is not None:
-            self.rest()
+            self.release()
         if self._descriptor is not None:
             return self._descriptor
         descriptor = _locked(self.path) if self.path else None
@@ -195,7 +195,7 @@ class LogWriter:
             self.path = os.path.join(self._folder, os.urandom(12).hex() + LOG)
             descriptor = _locked(self.path, os.O_CREAT | os.O_EXCL)
         self._descriptor = descriptor
-        self._is_resting.clear()
+        self._is_released.clear()
         syncer = RestingThread("ringreduce-cache", self._sync_regularly, descriptor)
         syncer.start()
         syncer.unlist()
@@ -214,15 +214,15 @@ class LogWriter:
                 data = data[os.write(descriptor, data) :]
         except BaseException:
             self.path = ""  # a torn frame would swallow those after it
-            self.rest()
+            self.release()
             raise
 
-    def rest(self) -> None:
+    def release(self) -> None:
         """Sync the log, and let it be sealed."""
         descriptor, self._descriptor = self._descriptor, None
         if descriptor is None:
             return
-        self._is_resting.set()
+        self._is_released.set()
         if self._syncer is not None:
             self._syncer.join()
         error, self._sync_error = self._sync_error, None
@@ -236,7 +236,7 @@ class LogWriter:
 
     def _sync_regularly(self, descriptor: int) -> None:
         try:
-            while not self._is_resting.wait(SYNC_AFTER_S):
+            while not self._is_released.wait(SYNC_AFTER_S):
                 durable.sync(descriptor)
         except OSError as error:
             self._sync_error = error

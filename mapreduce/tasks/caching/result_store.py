@@ -21,7 +21,7 @@ from weakref import WeakSet
 
 from mapreduce.context import task
 from mapreduce.errors import Cause, EnvironmentFailed, JobError
-from mapreduce.plan import CACHE_FULL_MARK, CACHE_SPOOL, CACHE_TABLES
+from mapreduce.plan import CACHE_FULL_FILE, CACHE_SPOOL, CACHE_TABLES
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import warn
@@ -70,7 +70,7 @@ class Caches(Protocol):
     def opened(self, name: str) -> AbstractContextManager[str]:
         """Lend a cache to the jobs of the block. It gives the location for `folders_of`."""
 
-    def turn(
+    def after_same_work(
         self, work: str, job_name: str, on_wait: Callable[[str], object]
     ) -> AbstractContextManager[None]:
         """Wait while another process does the work with this digest; `on_wait` gets its job or process id."""
@@ -133,7 +133,7 @@ class Store:
         self._ranks = {one: rank for rank, one in enumerate(accepted or [version])}
         self._began_ns = began_ns
         self._ignore_edits = ignore_edits
-        self._full_mark = os.path.join(folders.logs, CACHE_FULL_MARK)
+        self._full_path = os.path.join(folders.logs, CACHE_FULL_FILE)
         self._writers = os.cpu_count() or 1
         self._largest_bytes = self._added_bytes = self._adds = 0
         self._of_parents: list[object] = []
@@ -208,16 +208,18 @@ class Store:
             except DamagedTable:
                 self._has_met_damage = True
         found = []
-        marks = []
+        tombstones = []
         for entry in entries:
             if not is_sound(entry):
                 self._has_met_damage = True
             elif entry.result == REPLACED:
-                marks.append(entry)
+                tombstones.append(entry)
             elif self._ignore_edits or entry.version in self._ranks:
                 found.append(entry)
-        for mark in marks:
-            found = [one for one in found if one.version != mark.version or one.time_ns > mark.time_ns]
+        for tombstone in tombstones:
+            found = [
+                one for one in found if one.version != tombstone.version or one.time_ns > tombstone.time_ns
+            ]
         return found
 
     def _list(self) -> None:
@@ -229,8 +231,8 @@ class Store:
         for path in self._tables.keys() - paths:
             self._tables.pop(path).close()
         for path in paths - self._tables.keys():
-            share = os.path.getsize(path) / max(1, sum(map(os.path.getsize, paths)))
-            self._tables[path] = Table(path, int(share * TABLES_MEMORY_BYTES))
+            fraction = os.path.getsize(path) / max(1, sum(map(os.path.getsize, paths)))
+            self._tables[path] = Table(path, int(fraction * TABLES_MEMORY_BYTES))
         self._unlisted.clear()
         self._listed_at = time.monotonic()
 
@@ -248,8 +250,8 @@ class Store:
         # Some network file systems report no size at all.
         if disk.f_blocks and free_bytes < MIN_FREE_BYTES + needed_bytes:
             raise self._full(f"its disk has only {size_text(free_bytes)} free")
-        if posix.access(self._full_mark, os.F_OK):  # `os.access` tells `read_watch`, which costs time
-            raise self._full(bytes_in(self._full_mark).decode(errors="replace") or "the ring is full")
+        if posix.access(self._full_path, os.F_OK):  # `os.access` tells `read_watch`, which costs time
+            raise self._full(bytes_in(self._full_path).decode(errors="replace") or "the ring is full")
 
     def add(
         self,
@@ -288,7 +290,7 @@ class Store:
         with self._lock:
             self._listed_at = None
             try:
-                self._writer.rest()
+                self._writer.release()
             except OSError as error:
                 raise self._full(error.strerror) from None
 

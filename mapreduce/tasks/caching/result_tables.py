@@ -60,9 +60,9 @@ _FINISH = """
         WHERE key != zeroblob(16) GROUP BY version;
     -- A key counts once, and not at all if its result only replaces one that another table has.
     UPDATE versions SET rows = rows - (
-        SELECT coalesce(sum(results - (results > marks)), 0) FROM (
-            SELECT version, sum(length(result) > 0) AS results, sum(length(result) = 0) AS marks FROM entries
-            WHERE key IN repeated AND key != zeroblob(16) GROUP BY key, version
+        SELECT coalesce(sum(results - (results > tombstones)), 0) FROM (
+            SELECT version, sum(length(result) > 0) AS results, sum(length(result) = 0) AS tombstones
+            FROM entries WHERE key IN repeated AND key != zeroblob(16) GROUP BY key, version
         ) WHERE version = versions.version
     );
 """

@@ -45,15 +45,15 @@ def row_key(row: object, method: str) -> bytes:
     try:
         text = f"{method}:{_WRITERS.get(type(row), _object)(row)}"
     except _NoKey as error:
-        raise _refusal(method, str(error)) from None
+        raise _no_key_error(method, str(error)) from None
     except RecursionError:
-        raise _refusal(method, "a value that contains itself or is nested too deeply") from None
+        raise _no_key_error(method, "a value that contains itself or is nested too deeply") from None
     digest = _new_digest()
     digest.update(text.encode("utf-8", "surrogatepass"))
     return digest.digest()
 
 
-def _refusal(method: str, value: str) -> JobDefinitionError:
+def _no_key_error(method: str, value: str) -> JobDefinitionError:
     error = JobDefinitionError(
         f"{method}(cache=...) cannot recognize a row with {value} in a later run. Pass strings, bytes, "
         "numbers, dates or arrays, also in dicts, lists, tuples or dataclasses, and build other objects "

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 __all__ = ["Loop", "Threads", "Try", "loop_of_process", "own_contexts", "threads_of_step"]
 
 # Stacks count against the memory limit, used or not. Together they get this share of it.
-STACKS_SHARE = 0.25
+STACKS_FRACTION = 0.25
 LEAST_STACK_BYTES = 512 << 10  # JSON nested to Python's recursion limit still fits
 MOST_STACK_BYTES = 8 << 20
 
@@ -133,9 +133,9 @@ class Threads:
             self._waiting.put(None)
 
     def _add_thread(self, most: int) -> None:
-        share_bytes = int(STACKS_SHARE * memory_limit_bytes() / most) or MOST_STACK_BYTES
+        stack_bytes = int(STACKS_FRACTION * memory_limit_bytes() / most) or MOST_STACK_BYTES
         usual_bytes = threading.stack_size(
-            min(MOST_STACK_BYTES, max(LEAST_STACK_BYTES, share_bytes)) >> 16 << 16
+            min(MOST_STACK_BYTES, max(LEAST_STACK_BYTES, stack_bytes)) >> 16 << 16
         )
         try:
             threading.Thread(target=self._serve, name=f"call-{self._count}", daemon=True).start()

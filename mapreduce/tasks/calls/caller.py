@@ -29,7 +29,7 @@ from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, answer_in, waiting_line
 from mapreduce.tasks.calls.tries import Tried, Tries
-from mapreduce.tasks.division.pace import LOOK_EVERY_S
+from mapreduce.tasks.division.pace import CHECK_EVERY_S
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 from mapreduce.tasks.task_files import stay_one
 
@@ -201,7 +201,7 @@ class Caller:
 
     # -- what a dataset's stages ask -------------------------------------------------------------------
 
-    def place_of(self, call: Call) -> int:
+    def index_of(self, call: Call) -> int:
         """Return how many of the user's functions come before this one in its step."""
         # A filter of tables is a call of ours, which holds the user's.
         calls = (
@@ -263,9 +263,9 @@ class Caller:
         """The running call on the tape has begun at this row. It is None if no tape follows the calls."""
         return None if self.run is None else self.run.taping.first
 
-    def untaped(self, place: int, number: int) -> Tried:
+    def untaped(self, index: int, number: int) -> Tried:
         """Without a tape: return what a function's call with this number has been through."""
-        number = number * max(1, len(self.setup.calls)) + place
+        number = number * max(1, len(self.setup.calls)) + index
         told = self.tries.earlier.pop(number, None)
         return Tried(number) if told is None else Tried(number, failures=told.tries, ended=told.tries)
 
@@ -386,7 +386,7 @@ class Caller:
     def note_long_call(self, took_s: float) -> None:
         """Such a call of a function with its own loop has returned. One alone may have waited for a core."""
         self.long_calls += 1
-        if self.long_calls > 1 or took_s >= LOOK_EVERY_S:
+        if self.long_calls > 1 or took_s >= CHECK_EVERY_S:
             self.note_slow()
 
     def note_slow(self) -> None:
@@ -464,10 +464,10 @@ class Caller:
             f"so calls that had finished may run again; {advice}"
         )
 
-    def is_first_with(self, news: str) -> bool:
+    def is_first_with(self, event: str) -> bool:
         """Leave news for the stage's attempts on this machine; return False if one has done so before."""
         try:
-            open(f"{self.setup.stage_path}.{news}", "xb").close()
+            open(f"{self.setup.stage_path}.{event}", "xb").close()
         except OSError:
             return False
         return True

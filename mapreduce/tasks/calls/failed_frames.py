@@ -18,7 +18,7 @@ __all__ = ["clear_frames", "collect_cycles"]
 
 # A full collection takes long beside a large library. It may take so long at first, and this share later.
 ALLOWANCE_S = 0.5
-TIME_SHARE = 0.05
+TIME_FRACTION = 0.05
 
 _MAY_GO_ON = CO_GENERATOR | CO_COROUTINE | CO_ASYNC_GENERATOR
 
@@ -49,6 +49,6 @@ def clear_frames(error: BaseException) -> None:
 def collect_cycles() -> None:
     """Free objects that only refer to each other. Beyond the budget, older ones stay."""
     began_at = monotonic()
-    budget_s = ALLOWANCE_S + TIME_SHARE * (began_at - _Collections.began_at)
+    budget_s = ALLOWANCE_S + TIME_FRACTION * (began_at - _Collections.began_at)
     gc.collect(2 if _Collections.spent_s < budget_s else 1)
     _Collections.spent_s += monotonic() - began_at

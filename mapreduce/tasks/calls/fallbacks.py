@@ -50,7 +50,7 @@ class Fallback:
         self._call = call
         self._caller = caller
         self._fallen, self._results = counter_names(
-            task.step, caller.setup.mapper, caller.place_of(call), call.place
+            task.step, caller.setup.mapper, caller.index_of(call), call.place
         )
         if self._fallen not in _unauthorized:
             _unauthorized[self._fallen] = 0
@@ -116,7 +116,7 @@ class Fallback:
                 given_up.error,
             )
         with caller.outside():
-            if not caller.is_first_with(f"fell back {caller.place_of(self._call)}"):
+            if not caller.is_first_with(f"fell back {caller.index_of(self._call)}"):
                 return
         text = (
             f"{place} has failed for good at {caller.position()}, and {outcome}: {error_line(given_up.error)}"

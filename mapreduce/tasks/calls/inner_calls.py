@@ -29,7 +29,7 @@ from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
 from mapreduce.tasks.calls.tries import Tried
-from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, LOOK_EVERY_S, SLOW_ROW_S, VALUE_COST_S
+from mapreduce.tasks.division.pace import CHECK_EVERY_S, COST_FRACTION, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
 from mapreduce.tasks.division.whole_reasons import JOBS, interface_of, is_ours
 from mapreduce.tasks.ranges.guards import readable_counters
 from mapreduce.tasks.task_files import stay_one
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 __all__ = ["CallTimeout", "InnerCall", "inner_call", "job_call", "timed_results"]
 
-# Snapshots of its rows may cost a function this much, beyond `COST_SHARE` of its time. It gets less in
+# Snapshots of its rows may cost a function this much, beyond `COST_FRACTION` of its time. It gets less in
 # a process where it has proved quick before.
 ALLOWANCE_S = 0.02
 # No outage raises these at once.
@@ -57,7 +57,7 @@ class _Pace:
 
     @property
     def is_slow(self) -> bool:
-        has_evidence = self.long_calls > 0 or self.took_s >= LOOK_EVERY_S
+        has_evidence = self.long_calls > 0 or self.took_s >= CHECK_EVERY_S
         return has_evidence and self.took_s >= self.calls * SLOW_ROW_S
 
 
@@ -85,12 +85,12 @@ class InnerCall:
         self._is_declared = caller.is_declared(call)
         self._method = call.method
         self._gives_many = call.method in ("flat_map", "map_batches", "map_tables")
-        self._place = caller.place_of(call)
+        self._index = caller.index_of(call)
         self._calls = 0
-        if self._place not in _paces:
-            _paces[self._place] = _Pace()
-            step_end.callback(_paces.pop, self._place)
-        self._pace = _paces[self._place]
+        if self._index not in _paces:
+            _paces[self._index] = _Pace()
+            step_end.callback(_paces.pop, self._index)
+        self._pace = _paces[self._index]
         self._allowance_s = ALLOWANCE_S / (1 + 3 * self._pace.quick_tasks)
         if self._is_declared:
             caller.limit_each_call()
@@ -191,7 +191,7 @@ class InnerCall:
         if self.fallback:
             self.fallback.succeeded()
             return
-        self._allowance_s += COST_SHARE * took_s - VALUE_COST_S - copying_s
+        self._allowance_s += COST_FRACTION * took_s - VALUE_COST_S - copying_s
         self.is_followed = self._allowance_s >= 0
         pace.quick_tasks += not self.is_followed
 
@@ -212,11 +212,11 @@ class InnerCall:
         """Return what this call has been through in earlier attempts."""
         caller = self._caller
         if caller.run is None:
-            tried = caller.untaped(self._place, self._calls)
+            tried = caller.untaped(self._index, self._calls)
         else:
             told = caller.tries.told
             tried = Tried(caller.row or 0, ended=told.tries if told else 0)
-            if told is not None and told.function == self._place and not self._has_many_calls:
+            if told is not None and told.function == self._index and not self._has_many_calls:
                 tried.failures = told.tries
         caller.tries.show(tried.failures)
         return tried
@@ -226,7 +226,7 @@ class InnerCall:
         """Whether one call on the tape may have several of this function."""
         assert self._caller.run is not None
         calls = self._caller.run.function.calls
-        before = self._caller.setup.calls[: self._place]
+        before = self._caller.setup.calls[: self._index]
         is_expanded = any(call.method in ("flat_map", "map_batches") for call in before)
         return is_expanded or (calls.multiple > 1 and self._method != "map_batches")
 
@@ -242,7 +242,7 @@ class InnerCall:
         with caller.outside():
             if run is not None:
                 run.note_pace()
-            is_sure = took_s >= LONG_CALL_S or self._pace.took_s >= LOOK_EVERY_S
+            is_sure = took_s >= LONG_CALL_S or self._pace.took_s >= CHECK_EVERY_S
             if is_sure and (caller.long_calls or self._pace.is_slow):
                 caller.note_slow()
             if not (self._is_declared or (run is not None and run.goes_by_call())):
@@ -271,7 +271,7 @@ class InnerCall:
             clear_frames(error)
             return decision
         if decision.then is not Then.MAKE_AGAIN:
-            caller.end_with(decision, tried.number, self._place)
+            caller.end_with(decision, tried.number, self._index)
         return None
 
     @property
@@ -281,7 +281,7 @@ class InnerCall:
         assert run is not None
         assert run.taping.first is not None
         has_one_row = run.taping.number - run.taping.first == 1
-        return self._place == 0 and (has_one_row or self._method == "map_batches")
+        return self._index == 0 and (has_one_row or self._method == "map_batches")
 
     def _is_slow(self, error: BaseException, took_s: float, tried: Tried) -> bool:
         """A function with a fallback is retried in any case, and only its pauses depend on this."""

@@ -1,7 +1,7 @@
 """Keeps a function's calls within the user's `per_minute=`.
 
-Each call asks its function's `CallGate` before it starts. That never sleeps, so it serves a slot as well as
-threads and coroutines. It says how long to wait, and the caller then asks again.
+Each call asks its function's `RateLimiter` before it starts. That never sleeps, so it serves a slot as well
+as threads and coroutines. It says how long to wait, and the caller then asks again.
 
 Why a job keeps its rate
 ------------------------
@@ -13,7 +13,7 @@ Why a job keeps its rate
    begins with a whole interval. So does a job, since an action such as `take` runs several in a row.
 4. *Idle time earns nothing*, beyond `CATCH_UP_S`, which is far less than `MARGIN` adds to a minute.
 
-Shell: only `gate_of`, `spaced` and the file of turns. For a gate, time is an argument.
+Shell: only `limiter_of`, `spaced` and the file of turns. For a limiter, time is an argument.
 """
 
 from __future__ import annotations
@@ -36,14 +36,14 @@ from mapreduce.tasks.noticing.hooks import unheard
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["CallGate", "gate_of", "interval_s", "spaced"]
+__all__ = ["RateLimiter", "interval_s", "limiter_of", "spaced"]
 
 # The service counts arrivals, which lie less evenly than starts.
 MARGIN = 1.03
 # A caller wakes a little late. The next start makes up for so much, or high rates would be out of reach.
 CATCH_UP_S = 0.01
 
-_TURN = struct.Struct("d")
+_NEXT_START = struct.Struct("d")
 
 
 def interval_s(per_minute: float) -> float:
@@ -52,77 +52,77 @@ def interval_s(per_minute: float) -> float:
     return 60.0 * MARGIN / (whole or per_minute)
 
 
-def _next_turn(turn_at: float, now: float, apart_s: float) -> float:
-    return max(turn_at, now - CATCH_UP_S) + apart_s
+def _next_start(start_at: float, now: float, apart_s: float) -> float:
+    return max(start_at, now - CATCH_UP_S) + apart_s
 
 
-class CallGate:
+class RateLimiter:
     """Says when the next call of one function may start in this process. Any thread may ask.
 
     Args:
         share_s: Its own starts are this far apart.
-        job_s: Those of all gates with this `turns_path` are this far apart.
+        job_s: Those of all limiters with this `starts_path` are this far apart.
     """
 
-    def __init__(self, share_s: float = 0.0, job_s: float = 0.0, turns_path: str = "") -> None:
+    def __init__(self, share_s: float = 0.0, job_s: float = 0.0, starts_path: str = "") -> None:
         self._share_s = share_s
         self._job_s = job_s
-        self._turns_path = turns_path
-        self._turn_at = -inf
+        self._starts_path = starts_path
+        self._start_at = -inf
         self._lock = threading.Lock()
 
     def take_over(self, now: float) -> None:
         """An attempt begins, with a share that another process may have used until now."""
         with self._lock:
-            is_first = self._turn_at == -inf  # so the job may be new, and follow another at once
+            is_first = self._start_at == -inf  # so the job may be new, and follow another at once
             first_s = max(self._share_s, self._job_s) if is_first else self._share_s
-            self._turn_at = max(self._turn_at, now + first_s)
+            self._start_at = max(self._start_at, now + first_s)
 
     def start(self, now: float) -> float:
         """Return 0 if a call may start now, and count it as started. Else return when to ask again, in s."""
         with self._lock:
-            wait_s = self._turn_at - now
+            wait_s = self._start_at - now
             if wait_s <= 0 and self._job_s:
-                wait_s = self._take_turn(now)
+                wait_s = self._start_on_machine(now)
             if wait_s > 0:
                 return wait_s
-            self._turn_at = _next_turn(self._turn_at, now, self._share_s)
+            self._start_at = _next_start(self._start_at, now, self._share_s)
             return 0.0
 
-    def _take_turn(self, now: float) -> float:
+    def _start_on_machine(self, now: float) -> float:
         """Like `start`, among the processes of this machine, which share the monotonic clock."""
         with unheard():  # this file is no side effect of the user's
-            descriptor = os.open(self._turns_path, os.O_RDWR | os.O_CREAT, 0o600)
+            descriptor = os.open(self._starts_path, os.O_RDWR | os.O_CREAT, 0o600)
             try:
                 fcntl.flock(descriptor, fcntl.LOCK_EX)
-                stored = os.pread(descriptor, _TURN.size, 0)
-                turn_at: float = _TURN.unpack(stored)[0] if len(stored) == _TURN.size else -inf
-                if turn_at > now + self._job_s + 60.0:  # the clock has begun anew with the machine
-                    turn_at = -inf
-                if turn_at > now:
-                    return turn_at - now
-                os.pwrite(descriptor, _TURN.pack(_next_turn(turn_at, now, self._job_s)), 0)
+                stored = os.pread(descriptor, _NEXT_START.size, 0)
+                start_at: float = _NEXT_START.unpack(stored)[0] if len(stored) == _NEXT_START.size else -inf
+                if start_at > now + self._job_s + 60.0:  # the clock has begun anew with the machine
+                    start_at = -inf
+                if start_at > now:
+                    return start_at - now
+                os.pwrite(descriptor, _NEXT_START.pack(_next_start(start_at, now, self._job_s)), 0)
                 return 0.0
             finally:
                 fcntl.flock(descriptor, fcntl.LOCK_UN)  # a fork of another thread may have the descriptor too
                 os.close(descriptor)
 
 
-_gates: dict[str, CallGate] = {}  # of the running step
+_limiters: dict[str, RateLimiter] = {}  # of the running step
 _taken_over: set[str] = set()  # by the running attempt
 
 
-def gate_of(call: Call, now: float) -> CallGate:
-    """Return this process's gate of a dataset's function. Call this in the attempt's own thread."""
+def limiter_of(call: Call, now: float) -> RateLimiter:
+    """Return this process's limiter of a dataset's function. Call this in the attempt's own thread."""
     name = f"{call.place} {call.per_minute} {call.shares}"
-    if name not in _gates:
-        _gates[name] = _new_gate(name, call.per_minute, call.shares)
-        step_end.callback(_gates.pop, name)
+    if name not in _limiters:
+        _limiters[name] = _new_limiter(name, call.per_minute, call.shares)
+        step_end.callback(_limiters.pop, name)
     if name not in _taken_over:
         _taken_over.add(name)
         task._at_end.callback(_taken_over.remove, name)
-        _gates[name].take_over(now)
-    return _gates[name]
+        _limiters[name].take_over(now)
+    return _limiters[name]
 
 
 def spaced(call: Call, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
@@ -130,23 +130,23 @@ def spaced(call: Call, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
 
     Its waits count as the function's time, so a task that waits much divides, and uses the other shares.
     """
-    gate = gate_of(call, monotonic())
+    limiter = limiter_of(call, monotonic())
     wait = sleep if task._caller is None else task._caller.wait
 
-    def in_turn(row: Any) -> Any:
-        while wait_s := gate.start(monotonic()):
+    def limited(row: Any) -> Any:
+        while wait_s := limiter.start(monotonic()):
             wait(wait_s)
         return function(row)
 
-    return in_turn
+    return limited
 
 
-def _new_gate(name: str, per_minute: float | None, shares: int) -> CallGate:
+def _new_limiter(name: str, per_minute: float | None, shares: int) -> RateLimiter:
     if per_minute is None:
-        return CallGate()
+        return RateLimiter()
     digest = xxh64_hexdigest(name.encode(errors="backslashreplace"))
-    return CallGate(
+    return RateLimiter(
         share_s=interval_s(per_minute) if task._has_other_machines else 0.0,
         job_s=interval_s(per_minute * shares),
-        turns_path=f"{task._directory}/turns.{digest}",
+        starts_path=f"{task._directory}/turns.{digest}",
     )

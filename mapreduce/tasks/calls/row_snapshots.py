@@ -45,7 +45,7 @@ from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 __all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
 
 MAX_DEPTH = 50  # a part below it is pickled
-MAX_GRAPH_PARTS = 256  # of a row in which a part refers back to one that holds it
+MAX_GRAPH_OBJECTS = 256  # of a row in which a part refers back to one that holds it
 
 _UNCHANGING = (*SCALARS, complex, range, frozenset, type, Enum, FunctionType, BuiltinFunctionType, ModuleType)
 # By name, so that none of these modules is imported.
@@ -65,7 +65,7 @@ _UNSET = object()
 
 
 class _LargeGraph(Exception):
-    """Ends the walk through a row; see `MAX_GRAPH_PARTS`."""
+    """Ends the walk through a row; see `MAX_GRAPH_OBJECTS`."""
 
 
 class _Layout(NamedTuple):
@@ -90,7 +90,7 @@ _USUAL: dict[type, _Layout] = {
     tuple: _Layout(tuple),
 }
 # An object, its layout, a shallow copy or a pickle, and its *fields*: the slots' values, and then `__dict__`.
-_Part = tuple[Any, _Layout, Any, Sequence[Any]]
+_Noted = tuple[Any, _Layout, Any, Sequence[Any]]
 
 
 class RowSnapshot:
@@ -98,25 +98,25 @@ class RowSnapshot:
 
     Attributes:
         is_complete: Each of its parts can be restored or copied.
-        has_unique_parts: A copy depends on when it is made.
+        has_unique_objects: A copy depends on when it is made.
     """
 
-    __slots__ = ("_changing", "_has_cycle", "_parts", "has_unique_parts", "is_complete", "row")
+    __slots__ = ("_changing", "_has_cycle", "_noted", "has_unique_objects", "is_complete", "row")
 
     def __init__(self, row: Any) -> None:
         self.row = row
         self.is_complete = True
-        self.has_unique_parts = False
-        self._parts: dict[int, _Part] = {}
+        self.has_unique_objects = False
+        self._noted: dict[int, _Noted] = {}
         self._has_cycle = False
         if type(row) in SCALARS:
             return
-        pickled: list[_Part] = []
+        pickled: list[_Noted] = []
         try:
             self._note(row, (), pickled)
         except _LargeGraph:
-            self._parts.clear()
-            self.is_complete = self.has_unique_parts = False
+            self._noted.clear()
+            self.is_complete = self.has_unique_objects = False
             return
         for value, layout, *_ in pickled:  # they cost most, so they come last
             self._add(value, layout)
@@ -124,16 +124,16 @@ class RowSnapshot:
     @property
     def size(self) -> int:
         """The number of its parts."""
-        return len(self._parts)
+        return len(self._noted)
 
-    def changed_parts(self) -> list[int]:
+    def changed_ids(self) -> list[int]:
         """Return the ids of the parts that hold something else by now."""
-        return [key for key, part in self._parts.items() if not _is_as_before(part)]
+        return [key for key, noted in self._noted.items() if not _is_as_before(noted)]
 
     def restore(self) -> bool:
         """Undo the row's changes in place, as far as possible. Return whether that was all of them."""
-        changed = [part for part in self._parts.values() if not _is_as_before(part)]
-        return all([_put_back(part) for part in changed]) and self.is_complete  # noqa: C419 - all must run
+        changed = [noted for noted in self._noted.values() if not _is_as_before(noted)]
+        return all([_put_back(noted) for noted in changed]) and self.is_complete  # noqa: C419 - all must run
 
     def restored(self) -> Any:
         """Return the row as it was: the row itself, unless only a copy can be that."""
@@ -144,23 +144,23 @@ class RowSnapshot:
         self._changing = changing
         return self._copy_of(self.row, {})
 
-    def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Part]) -> None:
+    def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Noted]) -> None:
         """Note a value within the parts with these ids. One that needs a pickle is left to the caller.
 
         This runs for each part of each row, so the usual ones make few calls.
         """
         kind = type(value)
-        if id(value) in self._parts:
+        if id(value) in self._noted:
             self._has_cycle = self._has_cycle or id(value) in above
             return
         if kind is tuple and SCALARS.issuperset(map(type, value)):
             return
-        if self._has_cycle and len(self._parts) > MAX_GRAPH_PARTS:
+        if self._has_cycle and len(self._noted) > MAX_GRAPH_OBJECTS:
             raise _LargeGraph
         if kind in _USUAL and len(above) <= MAX_DEPTH:
             layout = _USUAL[kind]
             content = layout.base(value)
-            self._parts[id(value)] = value, layout, content, ()
+            self._noted[id(value)] = value, layout, content, ()
             inner = content.values() if layout.base is dict else content
         else:
             inner = self._note_other(value, len(above), pickled)
@@ -170,7 +170,7 @@ class RowSnapshot:
                 if type(one) not in SCALARS:
                     self._note(one, above, pickled)
 
-    def _note_other(self, value: Any, depth: int, pickled: list[_Part]) -> Any:
+    def _note_other(self, value: Any, depth: int, pickled: list[_Noted]) -> Any:
         """Return the values that it holds."""
         layout = _layout_of(type(value))
         if layout is None:
@@ -179,29 +179,29 @@ class RowSnapshot:
             layout = _Layout(None, is_unique=layout.is_unique)
         if layout.base is not None:
             return self._add(value, layout)
-        part = self._parts[id(value)] = value, layout, None, ()
-        pickled.append(part)
+        noted = self._noted[id(value)] = value, layout, None, ()
+        pickled.append(noted)
         return ()
 
     def _add(self, value: Any, layout: _Layout) -> Any:
         """Return the values that it holds."""
         try:
-            part = self._parts[id(value)] = value, layout, *_contents(value, layout)
+            noted = self._noted[id(value)] = value, layout, *_contents(value, layout)
         except (BadValue, MemoryError):
-            self._parts.pop(id(value), None)
+            self._noted.pop(id(value), None)
             self.is_complete = False
             return ()
-        self.has_unique_parts |= layout.is_unique and bool(part[2] or part[3])
-        return _inner(part)
+        self.has_unique_objects |= layout.is_unique and bool(noted[2] or noted[3])
+        return _inner(noted)
 
     def _copy_of(self, value: Any, copies: dict[int, Any]) -> Any:
-        part = self._parts.get(id(value))
-        if part is None or id(value) in copies:
+        noted = self._noted.get(id(value))
+        if noted is None or id(value) in copies:
             return copies.get(id(value), value)
-        _, layout, content, fields = part
+        _, layout, content, fields = noted
         if layout is _USUAL[list] and SCALARS.issuperset(map(type, content)):
             return copies.setdefault(id(value), content.copy())
-        if layout.is_unique and not self._has_changed_within(part):
+        if layout.is_unique and not self._has_changed_within(noted):
             return value
         if layout.base is None or layout.is_array:
             copies[id(value)] = opened(content) if layout.base is None else content.copy("K")
@@ -224,13 +224,13 @@ class RowSnapshot:
             return values
         return [self._copy_of(value, copies) for value in values]
 
-    def _has_changed_within(self, first: _Part) -> bool:
-        parts, seen = [first], {id(first[0])}
-        for part in parts:
-            if id(part[0]) in self._changing or not _is_as_before(part):
+    def _has_changed_within(self, first: _Noted) -> bool:
+        within, seen = [first], {id(first[0])}
+        for noted in within:
+            if id(noted[0]) in self._changing or not _is_as_before(noted):
                 return True
-            below = self._parts.keys() & map(id, _inner(part))
-            parts += [self._parts[key] for key in below - seen]
+            below = self._noted.keys() & map(id, _inner(noted))
+            within += [self._noted[key] for key in below - seen]
             seen |= below
         return False
 
@@ -252,7 +252,7 @@ def held(result: Any) -> Any:
     if is_flat(result):
         return type(result)(result)
     snapshot = RowSnapshot(result)
-    return snapshot if snapshot.has_unique_parts else snapshot.copy()
+    return snapshot if snapshot.has_unique_objects else snapshot.copy()
 
 
 def released(results: Iterable[Any]) -> list[Any]:
@@ -332,15 +332,15 @@ def _slot(value: object, name: str) -> object:
         return _UNSET
 
 
-def _inner(part: _Part) -> Any:
+def _inner(noted: _Noted) -> Any:
     """Return the values that a part held."""
-    _, layout, content, fields = part
+    _, layout, content, fields = noted
     values = content.values() if layout.base in _DICTS else content if layout.base in _SEQUENCES else ()
     return [*values, *fields] if fields else values
 
 
-def _is_as_before(part: _Part) -> bool:
-    value, layout, content, fields = part
+def _is_as_before(noted: _Noted) -> bool:
+    value, layout, content, fields = noted
     base = layout.base
     if layout.is_array:
         is_alike = value.shape == content.shape and value.dtype == content.dtype
@@ -360,8 +360,8 @@ def _are_same(left: Any, right: Any) -> bool:
     return len(left) == len(right) and all(map(is_, left, right))
 
 
-def _put_back(part: _Part) -> bool:
-    value, layout, content, fields = part
+def _put_back(noted: _Noted) -> bool:
+    value, layout, content, fields = noted
     if layout.base is None:
         return False
     if layout.is_array:

@@ -13,7 +13,7 @@ READ     all its rows have stored results                            DONE
 READ     another call is computing one of its rows for the cache     SHARING
 READ     otherwise                                                   READY
 SHARING  that call is over                                           READ
-READY    the gate lets it start (`rate_limits`)                      RUNNING
+READY    the rate limiter lets it start (`rate_limits`)                      RUNNING
 RUNNING  it returns; its results go to the cache at once             DONE
 RUNNING  it raises, or is cancelled at the time limit                PAUSING
 RUNNING  likewise, but it has no try left, or `skip:N` takes errors  FAILED
@@ -75,7 +75,7 @@ from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.inner_calls import CallTimeout
-from mapreduce.tasks.calls.rate_limits import gate_of
+from mapreduce.tasks.calls.rate_limits import limiter_of
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, released
 from mapreduce.tasks.calls.tries import Tried
@@ -89,17 +89,17 @@ if TYPE_CHECKING:
 __all__ = ["Window"]
 
 # So many calls may wait for each place. A call of 0.5 s can fail twice and pause without stopping the others.
-CALLS_PER_PLACE = 32
+READ_AHEAD_TIMES = 32
 # With a cache most rows may need no call, and those that wait are not lost in a crash.
-CACHED_CALLS_PER_PLACE = 256
+CACHED_READ_AHEAD_TIMES = 256
 CALL_BYTES = 1 << 10  # beside its rows and results
 # Their rows and results may weigh this share of the memory limit, or so much without one.
-MEMORY_SHARE = 0.125
+MEMORY_FRACTION = 0.125
 UNLIMITED_BYTES = 256 << 20
 # An attempt that ends early waits so long for its running calls.
 LAST_CALLS_S = 5.0
 # A cancelled call may take this share of the time limit to end. After that its worker is replaced.
-CANCELLING_SHARE = 0.5
+CANCELLING_FRACTION = 0.5
 
 
 class _State(Enum):
@@ -119,7 +119,7 @@ class _Call:
 
     Attributes:
         number: Its first row has this number on the tape.
-        read: These are the rows that were read, and `spots` has the reader's position at each.
+        read: These are the rows that were read, and `cursors` has the reader's position at each.
         rows: The function's stage gets these.
         snapshot: It is that of the rows which the function gets.
         witness_from: Its next try needs a witness that has begun after this time; None if it needs none.
@@ -130,7 +130,7 @@ class _Call:
     number: int
     tried: Tried
     read: list[Any] = field(default_factory=list)
-    spots: list[Any] = field(default_factory=list)
+    cursors: list[Any] = field(default_factory=list)
     state: _State = _State.READ
     rows: list[Any] = field(default_factory=list)
     path: tuple[str | None, Callable[[], str]] = ("", str)
@@ -151,7 +151,7 @@ class Window:
         limit: Only so many rows are wanted.
 
     Attributes:
-        is_idle: No try is running, and the attempt waits for a pause or the gate. Any thread may ask.
+        is_idle: No try is running, and the attempt waits for a pause or the rate limiter. Any thread may ask.
         finished_ahead: The calls of so many rows have returned, and were dropped before their turn.
     """
 
@@ -162,28 +162,30 @@ class Window:
         self.pace = WindowPace(calls.call.in_flight)
         self._caller = caller
         self._limit = limit
-        self._place = caller.place_of(calls.call)
-        self._places = calls.call.in_flight
+        self._index = caller.index_of(calls.call)
+        self._most_in_flight = calls.call.in_flight
         self._is_async = calls.call.overlap == "async"
         self._fallback = Fallback(calls.call, caller) if calls.call.fallback else None
         self._skips_errors = calls.is_lenient and self._fallback is None
         self._repeats = caller.run is not None or caller.is_declared(calls.call)
-        self._gate = gate_of(calls.call, monotonic())
+        self._limiter = limiter_of(calls.call, monotonic())
         self._closed_until = -inf
         self._refused: _Call | None = None  # the latest, unless a call has succeeded since
-        self._room_bytes = int(MEMORY_SHARE * memory_limit_bytes()) or UNLIMITED_BYTES
+        self._room_bytes = int(MEMORY_FRACTION * memory_limit_bytes()) or UNLIMITED_BYTES
         self._input = task._input
         self._cache = calls.stage.open_cache()  # so it is closed after the window
-        self._most_calls = self._places * (CALLS_PER_PLACE if self._cache is None else CACHED_CALLS_PER_PLACE)
+        self._most_calls = self._most_in_flight * (
+            READ_AHEAD_TIMES if self._cache is None else CACHED_READ_AHEAD_TIMES
+        )
         self._rows: Iterator[Any] | None = None  # None once they have ended
         self._read_error: Exception | None = None
-        self._reader_spot: Any = None
+        self._reader_cursor: Any = None
         self._next_number = 0
         self._waiting: deque[_Call] = deque()  # for their turn
         self._turn: _Call | None = None  # it has not been taken yet
         self._suspects = frozenset(caller.tries.earlier if caller.run else ())  # they have ended attempts
         self._blamed: float = -inf  # the latest of them
-        self._held = 0  # places
+        self._in_flight = 0  # places
         self._order = count()
         self._ready: list[tuple[int, int, _Call]] = []
         self._running: dict[Try, _Call] = {}  # the oldest first
@@ -206,18 +208,18 @@ class Window:
         if self._waiting:  # the last file has given enough rows
             self._drop_calls(LAST_CALLS_S)
         self._rows, self._next_number = rows, self._next_number if number is None else number
-        self._reader_spot = self._input.spot()
+        self._reader_cursor = self._input.cursor()
         while not self._is_over and (self._waiting or self._read_for_turn()):
             call = self._turn = self._waiting.popleft()
             if call.number in self._suspects:
                 self._blamed = call.number
-            for row, spot in zip(call.read, call.spots, strict=True):
-                self._input.return_to(spot)
+            for row, cursor in zip(call.read, call.cursors, strict=True):
+                self._input.return_to(cursor)
                 yield row
             if self._turn is call and self.calls.takes_batches:  # the stage seeks more rows for a last batch
                 break
             self._room_bytes += call.weight_bytes
-        self._input.return_to(self._reader_spot)
+        self._input.return_to(self._reader_cursor)
         if self._read_error is not None:
             raise self._read_error
         if self._is_over:
@@ -267,7 +269,7 @@ class Window:
                 task.report_skipped(reason)
         if call.error is not None:
             if call.decision is not None and not (self._skips_errors and call.decision.then is Then.FAIL):
-                self._caller.end_with(call.decision._replace(pause_s=0.0), call.tried.number, self._place)
+                self._caller.end_with(call.decision._replace(pause_s=0.0), call.tried.number, self._index)
             try:
                 raise call.error
             finally:
@@ -323,7 +325,7 @@ class Window:
         self.is_idle = turn is not None and not self._running
         for one, call in self._running.items():
             is_alone = call is turn and len(self._running) == 1
-            grace_s = CANCELLING_SHARE * self._caller.setup.limit_s if self._may_cancel(call) else 0.0
+            grace_s = CANCELLING_FRACTION * self._caller.setup.limit_s if self._may_cancel(call) else 0.0
             row = None if is_alone or self._caller.run is None else call.number
             self._caller.setup.mark.set_oldest(row, one.began_at + grace_s)
             return
@@ -339,7 +341,7 @@ class Window:
     def _read_for_turn(self) -> bool:
         """The window is empty, so the tape decides on the next call before it begins."""
         self._is_draining = False
-        self._input.return_to(self._reader_spot)
+        self._input.return_to(self._reader_cursor)
         return self._read() is not None
 
     def _read_ahead(self, turn: _Call) -> None:
@@ -347,9 +349,9 @@ class Window:
             return
         path = vars(task).get("input_path"), task._part_path
         with self._caller.outside():
-            spot = self._input.spot()
+            cursor = self._input.cursor()
             while self._may_read(turn):
-                self._input.return_to(self._reader_spot)
+                self._input.return_to(self._reader_cursor)
                 if (call := self._read()) is None:
                     break
                 rows = self.calls.expected_rows(call.read)
@@ -357,10 +359,15 @@ class Window:
                     path = vars(task).get("input_path"), task._part_path
                 if rows is not None:
                     self._begin(call, rows, path)
-            self._input.return_to(spot)
+            self._input.return_to(cursor)
 
     def _may_read(self, turn: _Call) -> bool:
-        if self._held >= self._places or self._rows is None or self._is_draining or self._is_doomed:
+        if (
+            self._in_flight >= self._most_in_flight
+            or self._rows is None
+            or self._is_draining
+            or self._is_doomed
+        ):
             return False
         number = self._next_number
         if number in self._suspects or number - turn.number > turn.number - self._blamed:
@@ -376,10 +383,10 @@ class Window:
             return None
         call = self._new_call(self._next_number)
         try:
-            call.read = self.calls.next_rows(self._spotted(self._rows, call.spots))
+            call.read = self.calls.next_rows(self._with_cursors(self._rows, call.cursors))
         except Exception as error:
             self._read_error = error
-        self._reader_spot = self._input.spot()
+        self._reader_cursor = self._input.cursor()
         if not call.read:
             self._rows = None
             return None
@@ -390,11 +397,11 @@ class Window:
 
     def _new_call(self, number: int) -> _Call:
         caller = self._caller
-        return _Call(number, Tried(number) if caller.run else caller.untaped(self._place, number))
+        return _Call(number, Tried(number) if caller.run else caller.untaped(self._index, number))
 
-    def _spotted(self, rows: Iterator[Any], spots: list[Any]) -> Iterator[Any]:
+    def _with_cursors(self, rows: Iterator[Any], cursors: list[Any]) -> Iterator[Any]:
         for row in rows:
-            spots.append(self._input.spot(is_frozen=True))
+            cursors.append(self._input.cursor(is_frozen=True))
             yield row
 
     def _weigh(self, call: _Call, values: object, more_bytes: int = 0) -> None:
@@ -417,7 +424,7 @@ class Window:
             except Exception as error:
                 self._fail(call, error)
                 return
-        self._held += 1
+        self._in_flight += 1
         self._make_ready(call)
         if self._fallback is not None and (used_up := self._fallback.take_used_up()):
             self._ready.clear()  # such a row runs alone
@@ -437,7 +444,7 @@ class Window:
         if not lookup.missing:
             call.state = _State.DONE
             return False
-        self._cache.prepare_call(lookup.missing, self._held)
+        self._cache.prepare_call(lookup.missing, self._in_flight)
         self._sharing.update((key, []) for key in lookup.missing)
         return True
 
@@ -446,14 +453,14 @@ class Window:
         heappush(self._ready, (call.number, next(self._order), call))
 
     def _start_ready(self, turn: _Call) -> float:
-        """Start the first rows first. Return when to ask the gate again, in s."""
+        """Start the first rows first. Return when to ask the rate limiter again, in s."""
         started: dict[Try, _Call] = {}
         wait_s = inf
-        while self._ready and len(self._running) + len(started) < self._places:
+        while self._ready and len(self._running) + len(started) < self._most_in_flight:
             call = self._ready[0][2]
             self.calls.prepare()
             now = monotonic()
-            if closed_s := max(0.0, self._closed_until - now) or self._gate.start(now):
+            if closed_s := max(0.0, self._closed_until - now) or self._limiter.start(now):
                 wait_s = closed_s
                 break
             heappop(self._ready)
@@ -467,7 +474,7 @@ class Window:
             self._mark(turn, 0.0)  # a call may crash at once
             try:
                 runner = loop_of_process() if self._is_async else threads_of_step()
-                runner.start(list(started), len(self._running), self._places)
+                runner.start(list(started), len(self._running), self._most_in_flight)
             except Exception:
                 self._running = {one: call for one, call in self._running.items() if one not in started}
                 raise
@@ -536,7 +543,7 @@ class Window:
         else:
             self._weigh(call, [held.row if type(held) is RowSnapshot else held for held in one.results])
         call.snapshot = self._refused = None
-        self._leave_place(call, _State.DONE)
+        self._finish(call, _State.DONE)
         self._caller.note_slow()  # ready results look quick to the tape
         self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
         self.pace.returned(one.began_at, self._good_until, len(call.read))
@@ -601,10 +608,10 @@ class Window:
 
     def _tell_error(self, call: _Call) -> None:
         assert call.error is not None
-        spot = self._input.spot()
-        self._input.return_to(call.spots[-1] if call.spots else spot)
+        cursor = self._input.cursor()
+        self._input.return_to(call.cursors[-1] if call.cursors else cursor)
         self._caller.tell_retry(error_line(call.error))
-        self._input.return_to(spot)
+        self._input.return_to(cursor)
 
     def _end_pause(self, call: _Call) -> None:
         if not self._running:  # otherwise it would hold up all calls, for each error
@@ -654,14 +661,14 @@ class Window:
         elif self.calls.is_lenient and (ends_attempt or self._fallback is not None):
             vars(error)["ends_attempt"] = True  # see `lenient_results`
         self._is_doomed |= ends_attempt or not (falls_back or self._skips_errors)
-        self._leave_place(call, _State.FAILED)
+        self._finish(call, _State.FAILED)
 
-    def _leave_place(self, call: _Call, state: _State) -> None:
-        has_place = call.state is not _State.READ
+    def _finish(self, call: _Call, state: _State) -> None:
+        is_in_flight = call.state is not _State.READ
         call.state = state
-        if not has_place:
+        if not is_in_flight:
             return
-        self._held -= 1
+        self._in_flight -= 1
         keys = () if call.lookup is None else call.lookup.missing
         for other in [other for key in keys for other in self._sharing.pop(key, ())]:
             other.state = _State.READ
@@ -686,7 +693,7 @@ class Window:
         self._room_bytes += sum(call.weight_bytes for call in self._waiting)
         for calls in (self._waiting, self._ready, self._pausing, self._doubted, self._sharing):
             calls.clear()
-        self._held, self._read_error = len(self._running), None
+        self._in_flight, self._read_error = len(self._running), None
         self._is_dropping = self._is_doomed = False
 
     def _await_running(self, wait_s: float) -> None:

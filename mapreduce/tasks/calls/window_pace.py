@@ -20,9 +20,9 @@ class _Returned(NamedTuple):
 class WindowPace:
     """Follows the recent calls of a window with so many places. Stored results are no calls."""
 
-    def __init__(self, places: int) -> None:
-        self._places = places
-        self._recent: deque[_Returned] = deque(maxlen=max(LEAST_CALLS, ROUNDS * places))
+    def __init__(self, in_flight: int) -> None:
+        self._in_flight = in_flight
+        self._recent: deque[_Returned] = deque(maxlen=max(LEAST_CALLS, ROUNDS * in_flight))
 
     def returned(self, began_at: float, now: float, rows: int) -> None:
         """A call for so many rows has succeeded."""
@@ -31,7 +31,7 @@ class WindowPace:
     @property
     def row_s(self) -> float:
         """How long the window has lately taken for a row, with all its waits; 0 before the first round."""
-        if len(self._recent) < self._places:
+        if len(self._recent) < self._in_flight:
             return 0.0
         first, last = self._recent[0], self._recent[-1]
         return (last.began_at + last.took_s - first.began_at) / max(1, sum(one.rows for one in self._recent))

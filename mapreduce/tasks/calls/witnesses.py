@@ -147,11 +147,11 @@ class Witnesses:
         for result in transform(chain((row,), more)):
             if type(result) is Skipped:
                 self.fell_back()
-            self._leave_word(began_at, good_row)
+            self._record_success(began_at, good_row)
             yield result
-        self._leave_word(began_at, good_row)
+        self._record_success(began_at, good_row)
 
-    def _leave_word(self, began_at: float, good_row: object) -> None:
+    def _record_success(self, began_at: float, good_row: object) -> None:
         if self._reached <= self._earlier.reached and self.called <= self._earlier.called:
             return
         with self._outside():
@@ -163,16 +163,16 @@ class Witnesses:
         self._earlier.reached |= self._reached
         self._earlier.called |= self.called
 
-    def _write(self, news: str, content: object) -> None:
-        path = f"{self._stage_path}.{news}"
+    def _write(self, suffix: str, content: object) -> None:
+        path = f"{self._stage_path}.{suffix}"
         with suppress(OSError, MemoryError):  # without it, a trial takes longer
             with open(f"{path}.{os.getpid()}", "wb") as file:
                 pickle.dump(content, file)
             os.replace(file.name, path)
 
-    def _read(self, news: str) -> Any:
+    def _read(self, suffix: str) -> Any:
         try:
-            with open(f"{self._stage_path}.{news}", "rb") as file:
+            with open(f"{self._stage_path}.{suffix}", "rb") as file:
                 return pickle.load(file)
         except (OSError, EOFError, pickle.UnpicklingError):
             return None

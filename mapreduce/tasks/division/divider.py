@@ -28,7 +28,7 @@ from mapreduce.errors import BadValue
 from mapreduce.fragments import RestRequest, TapeExtent
 from mapreduce.plan import Split
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.division.pace import COST_SHARE, SLOW_ROW_S
+from mapreduce.tasks.division.pace import COST_FRACTION, SLOW_ROW_S
 from mapreduce.tasks.division.replaying import Replay
 from mapreduce.tasks.division.rest_requests import take_request
 from mapreduce.tasks.division.row_storing import RowStore
@@ -74,7 +74,7 @@ class Divider(TapedRun):
     Args:
         tapes: Earlier attempts and fragments have left them.
         allowance_s: A quick function may lose this much time to the tape.
-        declared_share: One with `divisible=True` may also lose this share of `DECLARED_ALLOWANCE_S`.
+        declared_fraction: One with `divisible=True` may also lose this share of `DECLARED_ALLOWANCE_S`.
         setup_s: The step's `setup` takes this long in each further process.
         may_fork: The function is a reducer, which forks can share once its rows are `PASSED`.
     """
@@ -86,7 +86,7 @@ class Divider(TapedRun):
         *,
         tapes: Sequence[Split],
         allowance_s: float,
-        declared_share: float,
+        declared_fraction: float,
         setup_s: float,
         may_fork: bool,
     ) -> None:
@@ -113,16 +113,18 @@ class Divider(TapedRun):
                 self._why_whole = undeclared("their class adds to counters in __init__")
         super().__init__(setup, attempt, self.replay.stop, purity)
         if not (self._forcing or function.calls.is_cached or self.window):
-            self.taping.allowance_s = allowance_s + COST_SHARE * self.replay.function_s
-            self.taping.allowance_s += declared_share * DECLARED_ALLOWANCE_S if function.is_declared else 0.0
+            self.taping.allowance_s = allowance_s + COST_FRACTION * self.replay.function_s
+            self.taping.allowance_s += (
+                declared_fraction * DECLARED_ALLOWANCE_S if function.is_declared else 0.0
+            )
         self.handling = Handling.REPLAYED
         self._earlier_bytes = sum(one.size_bytes for one in tapes)
         self._setup_s = setup_s
         self._may_fork = may_fork
         self._keeps_failing = has_failed and task.attempt >= DIVIDES_AT_ATTEMPT
-        self._look_every_s = self.taping.pace.look_every_s
+        self._check_every_s = self.taping.pace.check_every_s
         if self._keeps_failing:  # its second row may be its last
-            self.taping.pace.look_every_s = 0.0
+            self.taping.pace.check_every_s = 0.0
         self._began_at = self.taping.pace.stalls.without_waits(monotonic())
         self._late_at = inf
         self._has_offered = False
@@ -130,7 +132,7 @@ class Divider(TapedRun):
         self._is_trusted = purity is None or bool(self.replay.stop)
         self._digested_at = -1
         self._store: RowStore | None = None
-        self._input_share: float | None = None  # where the reading has ended early
+        self._input_fraction: float | None = None  # where the reading has ended early
         if self._why_whole:
             self.taping.give_up()
         self.mark_rules()
@@ -149,7 +151,7 @@ class Divider(TapedRun):
         """Return what stands for `transform(rows)`. A task may call this again for its next rows."""
         if self.is_passing:
             return transform(rows)
-        return chain.from_iterable(self._stretches(transform, iter(rows)))
+        return chain.from_iterable(self._result_iterators(transform, iter(rows)))
 
     def through_mapper(self, owner: object, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
         """See `TapedRun`."""
@@ -166,19 +168,19 @@ class Divider(TapedRun):
         if self._forcing:
             extent = extent._replace(row_s=2.0 / max(1, rest_stop - end.row))
         summary = self._summary(begin, end)
-        if self._input_share is None:
+        if self._input_fraction is None:
             return extent._replace(input_share=1.0), summary._replace(input_rows=rest_stop)
-        return extent._replace(input_share=self._input_share), summary
+        return extent._replace(input_share=self._input_fraction), summary
 
     def _extent(self, begin: SavePoint, end: SavePoint) -> TapeExtent:
         extent = TapeExtent(begin.row, end.row, end.row, self._multiple, self._row_s)
         extent = extent._replace(is_overlapped=self.window is not None)
-        return extent._replace(input_share=self._share_done(), skipped=end.skipped - begin.skipped)
+        return extent._replace(input_share=self._fraction_done(), skipped=end.skipped - begin.skipped)
 
-    def _share_done(self) -> float:
+    def _fraction_done(self) -> float:
         return min(1.0, self._attempt.share_done())
 
-    def _stretches(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Iterator[Any]]:
+    def _result_iterators(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Iterator[Any]]:
         taping = self.taping
         if self.caller.trial is not None:
             self.caller.trial.take(transform, rows)
@@ -204,7 +206,7 @@ class Divider(TapedRun):
         if self.handling is Handling.PASSED:
             yield transform(rows)
         elif self._store is None or not self._store.add(rows):
-            self._input_share = self._share_done()
+            self._input_fraction = self._fraction_done()
             raise TapeFull
 
     # -- deciding --------------------------------------------------------------------------------------
@@ -215,7 +217,7 @@ class Divider(TapedRun):
         if not taping.number:  # a new process has imported its reader, which a second reading does not repeat
             self._began_at = taping.pace.stalls.without_waits(monotonic()) - taping.pace.function_s
         if taping.number > taping.start:
-            taping.pace.look_every_s = self._look_every_s
+            taping.pace.check_every_s = self._check_every_s
         if not taping.is_given_up:
             if taping.number > taping.start:
                 self._consider_dividing(row)
@@ -223,7 +225,7 @@ class Divider(TapedRun):
                 self._purity.begin()
         if self.handling is Handling.STORED:
             return False
-        self._look_after_progress()
+        self._save_if_due()
         if taping.is_given_up and self.handling is Handling.TAPED:
             self._go_on_without_tape()
         return not self.is_passing
@@ -281,8 +283,8 @@ class Divider(TapedRun):
         self.mark_rules()
         if request.hands_over:
             return
-        share_of_rows = row_bytes / (row_bytes + self._result_bytes())
-        room_bytes = (request.room_bytes - self._tape.size_bytes) * share_of_rows
+        rows_fraction = row_bytes / (row_bytes + self._result_bytes())
+        room_bytes = (request.room_bytes - self._tape.size_bytes) * rows_fraction
         self._store = RowStore(
             tape=self._tape,
             number=self.taping.number,
@@ -304,8 +306,8 @@ class Divider(TapedRun):
         if self.function.calls.is_cached and self._row_s < SLOW_ROW_S:  # these rows have stored results
             return False
         now = pace.stalls.without_waits(monotonic())
-        share = max(1e-3, self._share_done())
-        rows_left = taping.number * (1 - share) / share
+        done = max(1e-3, self._fraction_done())
+        rows_left = taping.number * (1 - done) / done
         if self.window is not None:
             left_s = max(0.0, self.window.saved_s(rows_left))
         else:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from mapreduce.errors import BadValue, JobError
 from mapreduce.fragments import Fragment, TapeExtent
 from mapreduce.tasks.division.divider import DIVISION_S
-from mapreduce.tasks.division.pace import COST_SHARE
+from mapreduce.tasks.division.pace import COST_FRACTION
 from mapreduce.tasks.division.purity import Impure, Purity
 from mapreduce.tasks.division.rest_requests import take_request
 from mapreduce.tasks.division.saving import SavePoint
@@ -132,8 +132,8 @@ class FragmentRun(TapedRun):
         """Numbers jump behind a batch that is not full, as at a file's end. The calls begin anew there."""
         taping = self.taping
         rows = enumerate(source.rows(self.fragment.start, self.fragment.stop))
-        for _, stretch in groupby(rows, lambda counted: counted[1][0] - counted[0]):
-            values = (self._entered(row) for _, row in stretch)
+        for _, consecutive in groupby(rows, lambda counted: counted[1][0] - counted[0]):
+            values = (self._entered(row) for _, row in consecutive)
             deque(chain.from_iterable(taping.results(transform, self._ahead(values))), maxlen=0)
             if taping.held or taping.is_given_up:
                 return
@@ -151,7 +151,7 @@ class FragmentRun(TapedRun):
 
     def _check_result(self, result: object) -> None:
         """Find a mistake now, and not after all calls, as far as the function's time pays for that."""
-        if self._checks * CHECK_COST_S > COST_SHARE * self.taping.pace.function_s and not self._forcing:
+        if self._checks * CHECK_COST_S > COST_FRACTION * self.taping.pace.function_s and not self._forcing:
             return
         self._checks += 1
         try:
@@ -168,7 +168,7 @@ class FragmentRun(TapedRun):
         elif self._purity is not None:
             self._purity.examine()
             self._purity.compare(self._tasks_state)
-        self._look_after_progress()
+        self._save_if_due()
         return self.is_resumable
 
     def _ends_early(self) -> bool:

@@ -25,9 +25,9 @@ __all__ = ["STALL_S", "Stalls"]
 # Asking the kernel costs a hundredth of this.
 STALL_S = 0.001
 # Two stalls with no more quick stretches between them are the function's own.
-CLOSE_STRETCHES = 16
+CLOSE_INTERVALS = 16
 # A quick stretch of a microsecond waits this long on average, if fifty threads share its core.
-WAIT_PER_STRETCH_S = 5e-5
+WAIT_PER_INTERVAL_S = 5e-5
 # Chance can add this much to that average: with the kernel's figure, and without.
 CHANCE_S = 0.5
 BLIND_CHANCE_S = 2.0
@@ -65,8 +65,8 @@ class Stalls:
         if own_s < STALL_S:
             self.quick += 1
             return own_s
-        self._surplus_s = max(0.0, self._surplus_s - self.quick * WAIT_PER_STRETCH_S) + own_s
-        if self.quick > CLOSE_STRETCHES and self._surplus_s <= self._chance_s:
+        self._surplus_s = max(0.0, self._surplus_s - self.quick * WAIT_PER_INTERVAL_S) + own_s
+        if self.quick > CLOSE_INTERVALS and self._surplus_s <= self._chance_s:
             self.unproven_s += own_s
         self.quick = 0
         return own_s

@@ -1,6 +1,6 @@
 """Says how long a function takes for a row, from the times that a `Taping` reports.
 
-The pace is measured between *looks*, which lie `look_every_s` of the function's time apart. At each look the
+The pace is measured between *looks*, which lie `check_every_s` of the function's time apart. At each look the
 taping asks its judge whether to go on.
 
 Shell: its `Stalls` read /proc.
@@ -12,18 +12,18 @@ from typing import NamedTuple
 
 from mapreduce.tasks.division.own_time import Stalls
 
-__all__ = ["COST_SHARE", "LONG_CALL_S", "LOOK_EVERY_S", "SLOW_ROW_S", "VALUE_COST_S", "Pace"]
+__all__ = ["CHECK_EVERY_S", "COST_FRACTION", "LONG_CALL_S", "SLOW_ROW_S", "VALUE_COST_S", "Pace"]
 
 # What taping a row or a result costs. It is not measured: one wait for a core would outweigh thousands.
 VALUE_COST_S = 2.5e-6
 # Taping may cost this share of the function's time, beyond its allowance.
-COST_SHARE = 0.05
-SLOW_ROW_S = 2 * VALUE_COST_S / COST_SHARE
+COST_FRACTION = 0.05
+SLOW_ROW_S = 2 * VALUE_COST_S / COST_FRACTION
 LONG_CALL_S = 0.001
-LOOK_EVERY_S = 0.05
+CHECK_EVERY_S = 0.05
 
 
-class _Look(NamedTuple):
+class _Check(NamedTuple):
     number: int
     function_s: float
     unproven_s: float
@@ -40,44 +40,44 @@ class Pace:
         row_s: The function has lately taken this long for a row.
         is_known: That figure leaves out the first calls, which may have loaded something, and is not
             due to stalls that may have been waits.
-        look_at_s: The next look is due when `function_s` reaches this. 0 asks for one at the next row.
+        check_at_s: The next look is due when `function_s` reaches this. 0 asks for one at the next row.
     """
 
     __slots__ = (
-        "_looks", "_slow_row_s", "_start", "calls_s", "failed_s", "function_s", "is_known", "long_calls",
-        "look_at_s", "look_every_s", "row_s", "stalls",
+        "_checks", "_slow_row_s", "_start", "calls_s", "check_at_s", "check_every_s", "failed_s",
+        "function_s", "is_known", "long_calls", "row_s", "stalls",
     )  # fmt: skip
 
     def __init__(self, start: int, *, is_cached: bool) -> None:
-        self.function_s = self.failed_s = self.calls_s = self.row_s = self.look_at_s = 0.0
+        self.function_s = self.failed_s = self.calls_s = self.row_s = self.check_at_s = 0.0
         self.long_calls = 0
         self.is_known = False
-        self.look_every_s = LOOK_EVERY_S
+        self.check_every_s = CHECK_EVERY_S
         self.stalls = Stalls()
         self._start = start
         self._slow_row_s = 0.0 if is_cached else SLOW_ROW_S  # stored results would hide the calls
-        self._looks: list[_Look] = []  # the last two
+        self._checks: list[_Check] = []  # the last two
 
     def is_slow(self, number: int) -> bool:
         """Whether the calls before this row were slow. A single long one may only have waited for a core."""
         rows = number - self._start
-        is_sure = self.long_calls > 1 or self.calls_s >= LOOK_EVERY_S
+        is_sure = self.long_calls > 1 or self.calls_s >= CHECK_EVERY_S
         return rows > 0 and is_sure and self.calls_s >= rows * self._slow_row_s
 
-    def look(self, number: int) -> None:
+    def check(self, number: int) -> None:
         """Before this row: measure, unless the last look was too recent, and set the next look."""
-        if not self._looks or self.function_s >= self._looks[-1].function_s + self.look_every_s:
+        if not self._checks or self.function_s >= self._checks[-1].function_s + self.check_every_s:
             self.measure(number)
-        self.look_at_s = self._looks[-1].function_s + self.look_every_s
+        self.check_at_s = self._checks[-1].function_s + self.check_every_s
 
     def measure(self, number: int) -> None:
         """Before this row: update `row_s` and `is_known`."""
-        later = [look for look in self._looks if self._start < look.number < number]
-        since = (later or self._looks or [_Look(number, 0.0, 0.0)])[0]
+        later = [check for check in self._checks if self._start < check.number < number]
+        since = (later or self._checks or [_Check(number, 0.0, 0.0)])[0]
         rows = number - since.number
         if rows > 0:
             self.row_s = (self.function_s - since.function_s) / rows
             unproven_row_s = (self.stalls.unproven_s - since.unproven_s) / rows
             is_proven = unproven_row_s <= self.row_s / 4 or self.row_s - unproven_row_s >= SLOW_ROW_S
             self.is_known = bool(later) and is_proven
-        self._looks = [*self._looks[-1:], _Look(number, self.function_s, self.stalls.unproven_s)]
+        self._checks = [*self._checks[-1:], _Check(number, self.function_s, self.stalls.unproven_s)]

@@ -32,7 +32,7 @@ __all__ = ["Entry", "StoredRow", "Summary", "TapeReader", "TapeWriter"]
 
 FORMAT = 2
 FIELDS_OF_FORMAT_1 = 10
-DISK_SHARE = 1 / 16  # of the free space, for the results of one attempt
+DISK_FRACTION = 1 / 16  # of the free space, for the results of one attempt
 BLOCK_BYTES = 256 << 10
 ENTRY_BYTES = 64  # beside its pickle; an estimate until its block is written
 
@@ -132,7 +132,7 @@ class TapeWriter:
     def room_bytes(self) -> int:
         """Return how large the tape may grow, so that the disk stays free for the tasks' outputs."""
         disk = os.statvfs(os.path.dirname(self.path))
-        return int(DISK_SHARE * disk.f_bavail * disk.f_frsize)
+        return int(DISK_FRACTION * disk.f_bavail * disk.f_frsize)
 
     def has_room(self) -> bool:
         """Whether it is still below that size."""

@@ -103,7 +103,7 @@ class TapedRun(ABC):
         self._saved_at = monotonic()
         self._forcing = forcing(setup.task_number, start)
         if self._forcing:
-            self.taping.pace.look_every_s = 0.0
+            self.taping.pace.check_every_s = 0.0
         if not setup.function.is_checked:
             self.taping.copies.allowance_s = FIRST_COPIES_S
         caller.follow(self)
@@ -172,12 +172,12 @@ class TapedRun(ABC):
         """Whether no later call has begun. If one has, no more will, and the judge is asked at each row."""
         if self.window is None or self.window.drain():
             return True
-        self.taping.pace.look_at_s = 0.0
+        self.taping.pace.check_at_s = 0.0
         return False
 
     # -- saving ----------------------------------------------------------------------------------------
 
-    def _look_after_progress(self) -> None:
+    def _save_if_due(self) -> None:
         """Between two calls: save if the next would end too late, or has ended an attempt before."""
         taping = self.taping
         self.note_pace()

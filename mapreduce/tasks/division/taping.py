@@ -28,7 +28,7 @@ from mapreduce.tasks.call_marks import AT, INSIDE, ROW
 from mapreduce.tasks.calls.caller import Caller
 from mapreduce.tasks.division.call_counters import CallCounters
 from mapreduce.tasks.division.own_time import STALL_S
-from mapreduce.tasks.division.pace import COST_SHARE, LONG_CALL_S, VALUE_COST_S, Pace
+from mapreduce.tasks.division.pace import COST_FRACTION, LONG_CALL_S, VALUE_COST_S, Pace
 from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.tape_files import TapeWriter
 from mapreduce.tasks.division.tape_values import ResultPickler, small_copy
@@ -134,7 +134,7 @@ class Taping:
         self.is_given_up = True
         self.error = error
         self._tape.discard()
-        self.pace.look_at_s = 0.0
+        self.pace.check_at_s = 0.0
 
     def take_back(self) -> None:
         """Drop what the failed call has counted and put on the tape. Its time says nothing of the pace."""
@@ -187,7 +187,7 @@ class Taping:
         self._enter()  # so that the count is on the tape
         stored.count_reused(self.number - start)
         self._leave()
-        self.pace.look_at_s = 0.0
+        self.pace.check_at_s = 0.0
 
     def _followed(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
         taken = rows
@@ -227,9 +227,9 @@ class Taping:
         for row in rows:
             begins_call = self.first is None
             if begins_call:
-                is_costly = self._values_s > self.allowance_s + COST_SHARE * pace.function_s
+                is_costly = self._values_s > self.allowance_s + COST_FRACTION * pace.function_s
                 has_failed = self.number in tries.earlier
-                is_usual = pace.function_s < pace.look_at_s and not (is_costly or has_failed)
+                is_usual = pace.function_s < pace.check_at_s and not (is_costly or has_failed)
                 if not (is_usual or self._may_pass(row, is_costly, has_failed)):
                     self.held.append(row)
                     break
@@ -238,7 +238,7 @@ class Taping:
                 self.first = self.number
                 self._before_call = pace.function_s, self.counters.seen
                 mark[ROW] = self.number + 1.0
-            self.copies.keep(row, COST_SHARE * pace.calls_s)
+            self.copies.keep(row, COST_FRACTION * pace.calls_s)
             self.number += 1
             self._values_s += VALUE_COST_S
             self._enter()
@@ -256,9 +256,9 @@ class Taping:
             self._cut_costs()
         if self.is_quick:
             return False
-        if self.pace.function_s < self.pace.look_at_s and not has_failed:
+        if self.pace.function_s < self.pace.check_at_s and not has_failed:
             return True
-        self.pace.look(self.number)
+        self.pace.check(self.number)
         return self._judge.goes_on(row)
 
     def _end_call(self) -> None:
@@ -295,7 +295,7 @@ class Taping:
     def _note(self, result: object) -> None:
         self.has_given = True
         self._values_s += VALUE_COST_S
-        spare_s = self.allowance_s + COST_SHARE * self.pace.function_s - self._values_s
+        spare_s = self.allowance_s + COST_FRACTION * self.pace.function_s - self._values_s
         if spare_s < 0:
             self._cut_costs()
         if self.is_given_up:
@@ -306,7 +306,7 @@ class Taping:
                 [result] = kept_pairs([result])
             elif type(result) is Skipped:
                 self.skipped += 1
-                self.pace.look_at_s = 0.0
+                self.pace.check_at_s = 0.0
             if self._tape.holds_values and (copy := small_copy(result)) is not None:
                 self._tape.add_entry(self.number, copy)
             else:
@@ -337,7 +337,7 @@ class Taping:
             self.give_up()
         self.is_quick = not self._caller.tries.earlier  # those rows are still to be named or skipped
         if self.is_quick:
-            self.pace.look_at_s = 0.0
+            self.pace.check_at_s = 0.0
 
     def _note_skipped(self, reason: str) -> None:
         """A function's record waits for its next result or row, so that a failure can take it back."""

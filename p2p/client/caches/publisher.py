@@ -17,7 +17,7 @@ from contextlib import suppress
 from msgspec import msgpack
 
 from mapreduce.errors import EnvironmentFailed, JobError, RingreduceError
-from mapreduce.plan import CACHE_FULL_MARK
+from mapreduce.plan import CACHE_FULL_FILE
 from mapreduce.system.durable import write_durably
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.whole_files import discard
@@ -84,15 +84,15 @@ def publish(client: FileClient, order: Publish) -> str:
     sizes = {path: os.path.getsize(path) for path in files_in(order.spool, LOG)}
     logs = [LogReader(path, _published_bytes(path)) for path in sizes]
     logs = [log for log in logs if log.offset < sizes[log.path]]
-    full_mark = os.path.join(order.spool, CACHE_FULL_MARK)
+    full_path = os.path.join(order.spool, CACHE_FULL_FILE)
     for alike in grouped(logs, lambda log: version_of_log(log.path)):
         try:
             with _scratch(order.spool, sum(sizes[log.path] - log.offset for log in alike)) as folder:
                 _put(RingTables(client, order.cache, marker.replicas), alike, folder)
         except RingFull as error:
-            write_durably(full_mark, str(error))
+            write_durably(full_path, str(error))
             raise
-    discard(full_mark)
+    discard(full_path)
     if not order.keeps_files:
         try:
             _clear(order.spool, sizes)

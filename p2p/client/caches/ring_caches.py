@@ -23,7 +23,7 @@ from mapreduce.tasks.caching.result_logs import LOG, LogReader
 from mapreduce.tasks.caching.result_store import files_in
 from mapreduce.tasks.caching.result_tables import TABLE, DamagedTable, entries_of, write_table
 from membership.view import Member, Status
-from p2p.client.caches.same_work import take_turn
+from p2p.client.caches.same_work import await_same_work
 from p2p.client.caches.tables import MARKER, RingTables, cache_names, marker_of, worth_merging
 from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileLost
 from p2p.client.host_names import names_of
@@ -121,10 +121,10 @@ class RingCaches:
         return nullcontext("ring")
 
     @contextmanager
-    def turn(self, work: str, job_name: str, on_wait: Callable[[str], object]) -> Iterator[None]:
-        """See `p2p.client.caches.same_work`. The turn ends with the job, which may outlive the block."""
+    def after_same_work(self, work: str, job_name: str, on_wait: Callable[[str], object]) -> Iterator[None]:
+        """See `p2p.client.caches.same_work`. Others wait for the job, which may outlive the block."""
         with self._connect() as client:
-            take_turn(client, work, job_name, on_wait)
+            await_same_work(client, work, job_name, on_wait)
         yield
 
     def add_notes(self, name: str, version: bytes, notes: Iterable[str]) -> None:

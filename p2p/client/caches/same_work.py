@@ -22,7 +22,7 @@ from p2p.errors import FileRefused
 from p2p.files.catalogue import INPUTS
 from p2p.reasons import Condition
 
-__all__ = ["take_turn"]
+__all__ = ["await_same_work"]
 
 FOLDER = f"{INPUTS}caching-1/"
 NOTE_TTL_S = 30 * 24 * 3_600.0
@@ -32,7 +32,7 @@ LOOK_EVERY_S = 1.0
 _own_sessions: set[str] = set()
 
 
-def take_turn(client: FileClient, work: str, job_name: str, on_wait: Callable[[str], object]) -> None:
+def await_same_work(client: FileClient, work: str, job_name: str, on_wait: Callable[[str], object]) -> None:
     """Wait until no job of another process does this work, and note that the named job will.
 
     Args:

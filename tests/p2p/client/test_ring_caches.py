@@ -400,10 +400,10 @@ def test_a_restarted_script_waits_for_the_job_that_it_has_left(
     monkeypatch.setattr(same_work, "LOOK_EVERY_S", 0)
     monkeypatch.setattr(same_work, "_own_sessions", set())
     awaited: list[str] = []
-    with ring.caches.turn("same", KILLED, awaited.append):
+    with ring.caches.after_same_work("same", KILLED, awaited.append):
         pass
     if not is_same_process:
         same_work._own_sessions.clear()
-    with ring.caches.turn(work, RESTARTED, awaited.append):
+    with ring.caches.after_same_work(work, RESTARTED, awaited.append):
         assert (awaited, not states) == (["ab"] * waits, waits)
     assert ring.client.read(same_work.FOLDER + work) == RESTARTED.encode()

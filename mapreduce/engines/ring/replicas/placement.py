@@ -106,11 +106,11 @@ def failing_disks(view: View) -> dict[NodeId, str]:
 
 def why_no_holder(view: View) -> str:
     """Explain why no peer accepts copies, and the remedy."""
-    marked = [one.address for one in view.ring_members if lacks_room(one)]
-    if not marked:
+    full = [one.address for one in view.ring_members if lacks_room(one)]
+    if not full:
         return "no peer takes copies: all are leaving, or have weight 0; start another one"
-    more = f" and {len(marked) - NAMED} more" if len(marked) > NAMED else ""
-    where = ", ".join(sorted(marked)[:NAMED]) + more
+    more = f" and {len(full) - NAMED} more" if len(full) > NAMED else ""
+    where = ", ".join(sorted(full)[:NAMED]) + more
     return f"no peer takes copies: the disk is nearly full or fails at {where}; {MAKE_ROOM}"
 
 
@@ -151,16 +151,16 @@ def with_reserves(view: View) -> View:
     """
     if any(map(can_hold, view)):
         return view
-    return View.of([_unmarked(member) for member in view], view.version, view.silent)
+    return View.of([_without_full_flag(member) for member in view], view.version, view.silent)
 
 
 def keepers_ring(view: View) -> Ring:
     """Return the ring of the peers that can keep a job's record, which needs far less room than copies."""
-    members = [_unmarked(one) if (FULL, KEEPS_RECORDS) in one.meta else one for one in view]
+    members = [_without_full_flag(one) if (FULL, KEEPS_RECORDS) in one.meta else one for one in view]
     return holders_ring(with_reserves(View.of(members, view.version, view.silent)))
 
 
-def _unmarked(member: Member) -> Member:
+def _without_full_flag(member: Member) -> Member:
     return replace(member, meta=tuple(pair for pair in member.meta if pair[0] != FULL))
 
 

@@ -34,7 +34,7 @@ SMOOTHING = 0.3
 BRIDGE_S = 3.0  # the takeover from a silent leader on a LAN
 LINK_WAIT_S = 3.0  # on full links, a claim and a push each take a second or more
 LEAST_FOR_LINK = 2  # attempts beyond that, however large: one is sent while the next is computed
-SLACK_SHARE = 0.125
+SLACK_FRACTION = 0.125
 MAX_BRIDGE = 8  # tasks for each slot; more short ones could not be taken back from a slow worker in time
 # All held attempts must fit in one message, however many slots there are.
 MAX_QUEUED = 2_048
@@ -59,7 +59,7 @@ class Claiming:
 
     Attributes:
         may_claim: It is False while the worker takes no more tasks of the job.
-        share: The job should claim tasks for this many slots.
+        job_slots: The job should claim tasks for this many slots.
         most_at_once: This peer has the resources for this many attempts at once. It is None if the stage
             declares no needs.
         seen: It is the number of the latest grant that has arrived.
@@ -70,7 +70,7 @@ class Claiming:
 
     def __init__(self, attempts: HeldAttempts, slots: int, config: JobsConfig) -> None:
         self.may_claim = True
-        self.share = slots
+        self.job_slots = slots
         self.most_at_once: int | None = None
         self.seen = 0
         self.due_at = inf
@@ -112,7 +112,7 @@ class Claiming:
     def took(self, took_s: float, runs: int = 0, size_bytes: int = 0) -> None:
         """Record the duration of a task, and how many runs and bytes it wrote."""
         if runs:
-            self._most_pending = min(self._most_pending, max(self.share + 1, MAX_PENDING_RUNS // runs))
+            self._most_pending = min(self._most_pending, max(self.job_slots + 1, MAX_PENDING_RUNS // runs))
         before_bytes = self._output_bytes or size_bytes
         self._output_bytes = (1 - SMOOTHING) * before_bytes + SMOOTHING * size_bytes
         before_s = self._task_s
@@ -134,10 +134,10 @@ class Claiming:
         room = self.room
         has_idle = self._idle_slots > 0
         if room > 0 and (room, has_idle) != self._claimed:
-            window_s = self._config.report_window_s
+            batch_s = self._config.report_window_s
             # Short tasks end in quick succession: claim for all of them together.
-            at_once = has_idle and now - self._claimed_at >= window_s
-            self.due_at = min(self.due_at, now if at_once else now + max(window_s, self.slack_s))
+            at_once = has_idle and now - self._claimed_at >= batch_s
+            self.due_at = min(self.due_at, now if at_once else now + max(batch_s, self.slack_s))
 
     # -- what is wanted ------------------------------------------------------------------------------------
 
@@ -150,7 +150,7 @@ class Claiming:
         attempts = self._attempts
         most = LEAST_FOR_LINK + int(self.link_bytes_per_s * (self._task_s + LINK_WAIT_S) / self._output_bytes)
         if not attempts.pushing:
-            most = max(most, self.share, attempts.running + self._idle)
+            most = max(most, self.job_slots, attempts.running + self._idle)
         return max(0, min(room, most - attempts.queued - attempts.running - attempts.pushing))
 
     @property
@@ -163,7 +163,7 @@ class Claiming:
                 max(0, self.most_at_once + 1 - attempts.queued - attempts.running) if self.most_at_once else 0
             )
         used = ceil(attempts.running / self.depth)
-        slots = max(self.share - used, self._idle)
+        slots = max(self.job_slots - used, self._idle)
         return max(0, slots + used + self._queue_goal - attempts.queued - attempts.running)
 
     @property
@@ -175,8 +175,8 @@ class Claiming:
     @property
     def slack_s(self) -> float:
         """How long messages may wait for each other; 0 unless more than one task for each slot is queued."""
-        rounds = max(0.0, self._attempts.queued / self.share - 1)
-        return SLACK_SHARE * min(rounds * self._task_s, BRIDGE_S) if self._task_s < inf else 0.0
+        rounds = max(0.0, self._attempts.queued / self.job_slots - 1)
+        return SLACK_FRACTION * min(rounds * self._task_s, BRIDGE_S) if self._task_s < inf else 0.0
 
     @property
     def gathering_s(self) -> float:
@@ -186,15 +186,15 @@ class Claiming:
         """
         outputs = self._most_pending / 4  # as many are on their way
         longest_s = self._config.gather_window_s
-        each_s = self._task_s / self.share
+        each_s = self._task_s / self.job_slots
         return min(outputs * each_s, longest_s) if each_s < longest_s else 0.0
 
     @property
     def _queue_goal(self) -> int:
         """How many attempts to keep queued behind the running ones."""
-        bridge = min(BRIDGE_S / max(self._task_s, 1e-6), self._backlog / 2 / self.share, MAX_BRIDGE)
+        bridge = min(BRIDGE_S / max(self._task_s, 1e-6), self._backlog / 2 / self.job_slots, MAX_BRIDGE)
         per_slot = min(max(self._queued_per_slot, bridge), self._config.queue_most)
-        return max(1, min(int(per_slot * self.share), MAX_QUEUED))
+        return max(1, min(int(per_slot * self.job_slots), MAX_QUEUED))
 
     @property
     def _idle_slots(self) -> int:

@@ -74,7 +74,7 @@ class WorkerSlots:
             is_served = job in served or (job.is_launch and not job.is_paused)
             job.claiming.may_claim = is_served and not is_draining
             if job in served:
-                job.claiming.share = max(1, ceil(self.count * _weight(job) / total))
+                job.claiming.job_slots = max(1, ceil(self.count * _weight(job) / total))
 
     def fill(self, now: float) -> list[WorkerEffect]:
         """Give free slots to the jobs that have the least of their share."""

@@ -192,7 +192,7 @@ def test_a_row_that_another_process_has_redone_is_not_redone_again(monkeypatch):
     monkeypatch.setattr(result_store, "LIST_EVERY_S", 0)
     fail(0)
     label(1)
-    is_refused = CachedCalls._is_refused
+    is_refused = CachedCalls._needs_redo
 
     def meanwhile(self, entry):
         cached = self._cached
@@ -201,7 +201,7 @@ def test_a_row_that_another_process_has_redone_is_not_redone_again(monkeypatch):
         other.close()
         return is_refused(self, entry)
 
-    monkeypatch.setattr(CachedCalls, "_is_refused", meanwhile)
+    monkeypatch.setattr(CachedCalls, "_needs_redo", meanwhile)
     run = label(1, redo=is_none)
     assert (run.rows, run.calls) == (["theirs"], [])
 

@@ -13,7 +13,7 @@ import ringreduce as rr
 from mapreduce.engines.kept import accepted_edits, cache_use
 from mapreduce.engines.kept.one_action import one_action
 from mapreduce.tasks.caching.cached import Cached
-from mapreduce.tasks.caching.notes import TRIAL, note
+from mapreduce.tasks.caching.notes import PREVIEW, note
 from mapreduce.tasks.caching.result_entries import Stored, Summary
 from tests.mapreduce.interfaces.datasets.test_cached_edits import Run, classify, label, offered
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, numbers, paid
@@ -163,7 +163,7 @@ def test_a_look_does_not_turn_a_version_of_an_earlier_release_into_a_trial():
     summary = Summary((Stored(b"v" * 16, {}, 5, 1),), 0)
     for version, is_trial in ((b"v" * 16, False), (b"w" * 16, True)):
         cached = accepted_edits.decided(Cached("c", version=version), summary, {}, 0, is_trial=True)
-        assert (note(TRIAL) in cached.notes) is is_trial
+        assert (note(PREVIEW) in cached.notes) is is_trial
 
 
 @pytest.mark.usefixtures("_terminal")

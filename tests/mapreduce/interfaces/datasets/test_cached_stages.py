@@ -329,12 +329,12 @@ def test_a_cache_that_only_this_machine_has_is_named_before_the_first_call():
 def test_actions_take_turns_by_cache_and_input_unless_they_want_few_rows(monkeypatch, told):
     works = []
 
-    def turn(_caches, work, _job_name, on_wait):
+    def after_same_work(_caches, work, _job_name, on_wait):
         works.append(work)
         on_wait("4711")
         return nullcontext()
 
-    monkeypatch.setattr(LocalCaches, "turn", turn)
+    monkeypatch.setattr(LocalCaches, "after_same_work", after_same_work)
     for name in ("a.txt", "b.txt"):
         Path(name).write_text("1\n")
     sources = [rr.read("a.txt"), rr.read("b.txt"), numbers(2), numbers(3), rr.items([7, 8])]
@@ -490,6 +490,6 @@ def test_runs_of_a_script_share_results_of_its_classes_and_only_the_option_impor
 
 
 def test_a_job_that_a_worker_starts_while_it_loads_waits_for_no_turn(monkeypatch):
-    monkeypatch.setattr(LocalCaches, "turn", None)
+    monkeypatch.setattr(LocalCaches, "after_same_work", None)
     with pytest.raises(rr.JobDefinitionError, match="is being loaded"), executing_user_code("label.py"):
         numbers(1).map(paid, cache="c").count()

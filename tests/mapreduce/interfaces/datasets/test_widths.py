@@ -125,7 +125,7 @@ def test_small_files_beside_a_large_one_do_not_count_as_its_tasks(small_files: i
     assert stages(lambda: rr.read("in").map(pair).collect(), 48)["map map"] >= small_files + 47
 
 
-def declared_shares(action: Callable[[], object], slots: int = 2) -> list[float]:
+def declared_fractions(action: Callable[[], object], slots: int = 2) -> list[float]:
     """Return how much of a declared function's allowance each task gets."""
     setup = JobRun._setup
     with (
@@ -135,21 +135,21 @@ def declared_shares(action: Callable[[], object], slots: int = 2) -> list[float]
         mock.patch.object(attempt_division, "Divider", wraps=attempt_division.Divider) as divider,
     ):
         stages(action, slots, divisible=True)
-    return [call.kwargs["declared_share"] for call in divider.call_args_list]
+    return [call.kwargs["declared_fraction"] for call in divider.call_args_list]
 
 
 def test_a_wide_stage_tapes_a_quick_divisible_function_no_longer_than_16_tasks_would(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(widths, "SMALL_INPUT_BYTES", 1_000)
-    assert declared_shares(lambda: sums(pairs()).collect())[:48] == [16 / 48] * 48
-    shares = declared_shares(lambda: pairs().group(lambda key, _: [(key, 1)]).count())
+    assert declared_fractions(lambda: sums(pairs()).collect())[:48] == [16 / 48] * 48
+    shares = declared_fractions(lambda: pairs().group(lambda key, _: [(key, 1)]).count())
     assert shares == [1] * 16 + [16 / 48] * 48
 
 
 @pytest.mark.parametrize("slots", [2, 5, 20])
 def test_the_splits_and_slices_of_a_small_input_keep_their_whole_allowance(slots: int) -> None:
-    assert set(declared_shares(lambda: lines().map(slow_pair).collect(), slots)) == {1}
+    assert set(declared_fractions(lambda: lines().map(slow_pair).collect(), slots)) == {1}
 
 
 def test_a_join_that_reads_its_own_tables_still_does_so_on_many_slots() -> None:

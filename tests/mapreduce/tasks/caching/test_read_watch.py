@@ -423,7 +423,7 @@ class Prompted:
 
 
 def by_prompt(_row):
-    return [Path("prompts/1.txt").read_text() for _ in range(read_watch.MAX_LOOKS)]
+    return [Path("prompts/1.txt").read_text() for _ in range(read_watch.MAX_INSPECTIONS)]
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ def result(row: int, version: bytes) -> Entry:
 def log(folder: Path | str, *entries: Entry) -> None:
     writer = LogWriter(str(folder), entry_of(INGREDIENTS_KEY, entries[0][1], 0, b"{}"))
     writer.append(entries)
-    writer.rest()
+    writer.release()
 
 
 def rows(caches: LocalCaches) -> dict[bytes, set[int]]:

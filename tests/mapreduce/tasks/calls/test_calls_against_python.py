@@ -66,20 +66,20 @@ def check_rerun(program, folder, first, **options):
 @pytest.fixture
 def inline(scene, tmp_path, monkeypatch):
     """Return what checks a program in this process, with slow calls on a fake clock."""
-    setup, start = JobRun._setup, rate_limits.CallGate.start
+    setup, start = JobRun._setup, rate_limits.RateLimiter.start
     turns = []
 
     def with_attempts(run, *given):
         made = setup(run, *given)
         return replace(made, max_attempts=run._job.steps[made.step].max_attempts or run._job.max_attempts)
 
-    def taking_turn(gate, now):
+    def starting(gate, now):
         wait_s = start(gate, now)
         turns.extend([gate] * bool(gate._job_s and not wait_s))
         return wait_s
 
     monkeypatch.setattr(JobRun, "_setup", with_attempts)
-    monkeypatch.setattr(rate_limits.CallGate, "start", taking_turn)
+    monkeypatch.setattr(rate_limits.RateLimiter, "start", starting)
     monkeypatch.setattr(call_programs, "work", lambda: scene.call(0, CALL_S))
     monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: False)
     monkeypatch.setattr(statuses, "SHORTEST_WAIT_S", 1e-4)  # a window waits by the real clock

@@ -380,7 +380,7 @@ def test_a_cancelled_call_needs_another_that_has_succeeded(busy, monkeypatch, at
         return int(line)
 
     rows = rr.read(busy.gzipped()).map(service, concurrency=2, fallback=nothing)
-    monkeypatch.setattr("mapreduce.tasks.calls.window.CALLS_PER_PLACE", 20)
+    monkeypatch.setattr("mapreduce.tasks.calls.window.READ_AHEAD_TIMES", 20)
     if attempts == 1:
         with pytest.raises(rr.TaskFailed, match="ran longer"):
             rows.collect()

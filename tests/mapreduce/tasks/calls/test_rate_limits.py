@@ -9,19 +9,19 @@ import pytest
 
 from mapreduce.context import task
 from mapreduce.instances import step_end
-from mapreduce.tasks.calls.rate_limits import CATCH_UP_S, CallGate, gate_of, interval_s
+from mapreduce.tasks.calls.rate_limits import CATCH_UP_S, RateLimiter, interval_s, limiter_of
 
 
 def test_idle_time_earns_no_burst():
-    gate = CallGate(share_s=2.0)
-    assert (gate.start(0), gate.start(1000)) == (0, 0)
-    assert gate.start(1000) == pytest.approx(2.0, abs=2 * CATCH_UP_S)
+    limiter = RateLimiter(share_s=2.0)
+    assert (limiter.start(0), limiter.start(1000)) == (0, 0)
+    assert limiter.start(1000) == pytest.approx(2.0, abs=2 * CATCH_UP_S)
 
 
 def test_a_caller_that_wakes_late_still_reaches_a_high_rate():
-    gate, now = CallGate(share_s=0.001), 0.0
+    limiter, now = RateLimiter(share_s=0.001), 0.0
     for _ in range(1000):
-        while wait_s := gate.start(now):
+        while wait_s := limiter.start(now):
             now += wait_s + 0.002
     assert now < 1.01
 
@@ -36,7 +36,7 @@ def test_the_processes_of_a_machine_take_turns_under_a_lock(tmp_path, monkeypatc
         write(*arguments)
 
     monkeypatch.setattr(os, "pwrite", writing)
-    one, other = (CallGate(job_s=1.0, turns_path=str(path)) for _ in range(2))
+    one, other = (RateLimiter(job_s=1.0, starts_path=str(path)) for _ in range(2))
     assert (one.start(5.0), other.start(5.5)) == (0, pytest.approx(0.5 - CATCH_UP_S))
 
 
@@ -47,13 +47,16 @@ def test_an_attempt_may_use_the_whole_rate_unless_there_are_other_machines(
     monkeypatch.setattr(task, "_directory", str(tmp_path))
     monkeypatch.setattr(task, "_has_other_machines", has_other_machines)
     with task._at_end, step_end:
-        gate = gate_of(SimpleNamespace(place="map(f)", per_minute=60, shares=10), 0.0)
-        assert (gate.start(5.0), gate.start(5.0)) == (0, pytest.approx(interval_s(per_minute) - CATCH_UP_S))
+        limiter = limiter_of(SimpleNamespace(place="map(f)", per_minute=60, shares=10), 0.0)
+        assert (limiter.start(5.0), limiter.start(5.0)) == (
+            0,
+            pytest.approx(interval_s(per_minute) - CATCH_UP_S),
+        )
 
 
 def test_a_turn_from_before_a_reboot_is_ignored(tmp_path):
-    gate, later = (CallGate(job_s=1.0, turns_path=str(tmp_path / "turns")) for _ in range(2))
-    assert (gate.start(1e6), later.start(5.0)) == (0, 0)
+    limiter, later = (RateLimiter(job_s=1.0, starts_path=str(tmp_path / "turns")) for _ in range(2))
+    assert (limiter.start(1e6), later.start(5.0)) == (0, 0)
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -64,12 +67,12 @@ def test_no_minute_has_more_starts_than_the_rate_however_shares_change_hands(see
         rate = draw.randint(shares, 40)
         starts = []
         for _ in range(shares):
-            now, gate = 0.0, None
+            now, limiter = 0.0, None
             while now < 300:
-                if gate is None or draw.random() < 0.2:
-                    gate = CallGate(share_s=interval_s(rate / shares))
-                    gate.take_over(now)
-                while wait_s := gate.start(now):
+                if limiter is None or draw.random() < 0.2:
+                    limiter = RateLimiter(share_s=interval_s(rate / shares))
+                    limiter.take_over(now)
+                while wait_s := limiter.start(now):
                     now += wait_s + draw.choice([1e-6, 0.005])
                 starts.append(now)
         starts.sort()

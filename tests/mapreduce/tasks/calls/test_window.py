@@ -110,7 +110,7 @@ def test_as_many_calls_run_at_once_as_concurrency_says(service):
 
 def test_so_they_do_if_the_gate_lets_them_start_one_by_one(service, monkeypatch):
     waits_s = cycle([0.0, 1e-9])
-    monkeypatch.setattr(rate_limits.CallGate, "start", lambda *_: next(waits_s))
+    monkeypatch.setattr(rate_limits.RateLimiter, "start", lambda *_: next(waits_s))
     service.max_attempts = 1
 
     def call(number, _):
@@ -134,8 +134,8 @@ def test_one_slow_call_does_not_stop_the_others(service):
 def test_the_rows_behind_a_slow_call_are_bounded_in_number_and_bytes(
     service, monkeypatch, result_bytes, most_rows
 ):
-    monkeypatch.setattr(window, "CALLS_PER_PLACE", 5)
-    monkeypatch.setattr(window, "memory_limit_bytes", lambda: 300_000 / window.MEMORY_SHARE)
+    monkeypatch.setattr(window, "READ_AHEAD_TIMES", 5)
+    monkeypatch.setattr(window, "memory_limit_bytes", lambda: 300_000 / window.MEMORY_FRACTION)
 
     def call(number, _):
         if number in (0, 30):  # the room is given back
@@ -188,7 +188,7 @@ def test_a_row_that_fails_twice_beside_good_calls_repeats_no_other(service):
 
 
 def test_two_rows_that_fail_twice_behind_a_full_window_still_get_a_witness(service, monkeypatch):
-    monkeypatch.setattr(window, "CALLS_PER_PLACE", 2)
+    monkeypatch.setattr(window, "READ_AHEAD_TIMES", 2)
 
     def call(number, tries):
         if number in (1, 2) and tries < 3:
@@ -337,7 +337,7 @@ def test_the_free_waits_of_a_row_end_and_so_do_its_tries_beside_good_calls(servi
 def test_each_try_passes_the_gate(service, monkeypatch):
     answers = []
     monkeypatch.setattr(
-        rate_limits.CallGate, "start", lambda *_: answers.append(len(answers) % 2 / 1e6) or answers[-1]
+        rate_limits.RateLimiter, "start", lambda *_: answers.append(len(answers) % 2 / 1e6) or answers[-1]
     )
     service.threaded(lambda number, tries: number != 5 or 1 / (tries - 1)).collect()
     assert answers.count(0) == ROWS + 1
@@ -427,7 +427,7 @@ def ask_for_the_rest(monkeypatch, savings):
         left.append(rows)
         return next(savings)
 
-    monkeypatch.setattr(pace, "LOOK_EVERY_S", 0.0)
+    monkeypatch.setattr(pace, "CHECK_EVERY_S", 0.0)
     monkeypatch.setattr(WindowPace, "saved_s", saved_s)
     monkeypatch.setattr(WindowPace, "row_s", 1.0)
     for module in (divider, fragment_run):
@@ -449,7 +449,7 @@ def test_rows_whose_calls_have_begun_are_not_left(service, monkeypatch):
     rows = service.rows(f"{number:03}" for number in range(200))
     call = service.threaded(lambda number, _: service.wait_until(lambda: number or service.is_stalled), rows)
     call.collect()
-    assert left[0] == pytest.approx(200 - 4 * window.CALLS_PER_PLACE, abs=20)
+    assert left[0] == pytest.approx(200 - 4 * window.READ_AHEAD_TIMES, abs=20)
 
 
 def test_a_divided_task_passes_no_row_twice(service, tapes, monkeypatch):
@@ -630,16 +630,16 @@ def skip_waits_once_idle(service, monkeypatch):
 
 @pytest.mark.parametrize(("refused", "begun"), [({2}, ROWS), ({2, 9}, ROWS), ({2, 3}, 4)])
 def test_other_calls_wait_only_after_two_refused_rows_in_succession(service, monkeypatch, refused, begun):
-    monkeypatch.setattr(window, "CALLS_PER_PLACE", 2)
+    monkeypatch.setattr(window, "READ_AHEAD_TIMES", 2)
     seen = skip_waits_once_idle(service, monkeypatch)
     start = Window._start_ready
 
     def one_at_a_time(self, turn):  # so that they end in order
-        self._places = 1
+        self._most_in_flight = 1
         try:
             return start(self, turn)
         finally:
-            self._places = 4
+            self._most_in_flight = 4
 
     def call(number, tries):
         if number in refused and tries < 3:

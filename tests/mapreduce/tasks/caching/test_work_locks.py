@@ -1,4 +1,4 @@
-"""Two jobs on one machine take turns."""
+"""Two jobs on one machine do the same work one after the other."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.tasks.caching.turns import turn
+from mapreduce.tasks.caching.work_locks import work_lock
 
 # Its forked worker outlives it, until standard input closes.
 OTHER = """
 import os, sys
-from mapreduce.tasks.caching.turns import turn
-with turn(sys.argv[1], lambda other: print("waits for", other, flush=True)):
+from mapreduce.tasks.caching.work_locks import work_lock
+with work_lock(sys.argv[1], lambda other: print("waits for", other, flush=True)):
     if os.fork():
         print("runs", flush=True)
         input()
@@ -45,14 +45,14 @@ def test_a_job_waits_until_the_other_has_ended_in_any_way(tmp_path: Path, is_kil
     awaited: list[str] = []
     with other(tmp_path / "work") as first:
         assert first.stdout.readline() == "runs\n"
-        with turn(str(tmp_path / "work"), end):
+        with work_lock(str(tmp_path / "work"), end):
             assert (awaited, (tmp_path / "work").exists()) == ([str(first.pid)], True)
     assert not list(tmp_path.iterdir())
 
 
-def test_a_second_job_of_one_process_neither_waits_nor_ends_the_turn(tmp_path: Path) -> None:
-    with turn(str(tmp_path / "work"), pytest.fail):
-        with turn(str(tmp_path / "work"), pytest.fail):
+def test_a_second_job_of_one_process_neither_waits_nor_ends_the_lock(tmp_path: Path) -> None:
+    with work_lock(str(tmp_path / "work"), pytest.fail):
+        with work_lock(str(tmp_path / "work"), pytest.fail):
             pass
         second = other(tmp_path / "work")
         said = second.stdout.readline()
@@ -61,7 +61,7 @@ def test_a_second_job_of_one_process_neither_waits_nor_ends_the_turn(tmp_path: P
     assert said.startswith("waits for")
 
 
-def test_a_job_runs_without_a_turn_that_cannot_be_taken(tmp_path: Path) -> None:
+def test_a_job_runs_without_a_lock_that_cannot_be_taken(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with turn(str(tmp_path / "file" / "work"), pytest.fail):
+    with work_lock(str(tmp_path / "file" / "work"), pytest.fail):
         pass

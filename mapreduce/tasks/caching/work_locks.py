@@ -18,13 +18,13 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from mapreduce.system.whole_files import discard
 
-__all__ = ["turn"]
+__all__ = ["work_lock"]
 
 _owners: dict[tuple[int, str], object] = {}  # by process id and path; a forked child has none of its parent's
 
 
 @contextmanager
-def turn(path: str, on_wait: Callable[[str], object]) -> Iterator[None]:
+def work_lock(path: str, on_wait: Callable[[str], object]) -> Iterator[None]:
     """Hold the turn with this file for the block. `on_wait` gets the id of each process that is awaited."""
     key, mine = (os.getpid(), path), object()
     with ExitStack() as stack:
