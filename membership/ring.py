@@ -7,9 +7,10 @@ blake2b of its id. A key's position is blake2b of its bytes. It belongs to the f
 after it (Karger et al., *Consistent Hashing and Random Trees*, 1997, section 4). Point i of a peer depends on
 its id and on i alone, so more weight adds points and never moves one.
 
-**Immutable.** A ring depends only on the *set* of peers, not on their order, the process or its hash seed. So
+**Immutable.** A ring depends only on the set of peers, not on their order, the process or its hash seed. So
 two peers with the same view compute the same owners. The points are two parallel arrays, sorted by position:
-positions (8 bytes) and slots (4 bytes). A slot is an index into the peers, which are sorted by id.
+positions (8 bytes) and peer numbers (4 bytes). Such a number is an index into the peers, which are sorted by
+id.
 
 **Owners** are the next distinct peers clockwise. Where peers name zones, owners come in rounds: first the
 next peer of each zone in clockwise order, then the second of each zone, and so on. ``owners(key, n)`` is
@@ -53,15 +54,16 @@ class Ring:
 
     def __init__(self, peers: Iterable[RingPeer] = ()) -> None:
         self.peers = tuple(sorted(peers, key=lambda peer: peer.id))
-        self._number_of: dict[NodeId, int] = {}
-        self._zone_sizes = Counter(map(zone_of, self.peers))
+        self._number_of: dict[NodeId, int] = {}  # It has each peer's index in `peers`.
+        self._zone_sizes = Counter(map(zone_of, self.peers))  # It counts the peers of each zone.
         points: list[int] = []
         for number, peer in enumerate(self.peers):
             if self._number_of.setdefault(peer.id, number) != number:
                 raise ValueError(f"peer {peer.id} was given twice")
             points += [position << 32 | number for position in peer_positions(peer)]
-        points.sort()  # plain integers: by position, then by slot, which is by id
-        self._positions = array("Q", [point >> 32 for point in points])
+        points.sort()  # plain integers: by position, then by number, which is by id
+        self._positions = array("Q", [point >> 32 for point in points])  # They are sorted.
+        # They name the peer of each position.
         self._numbers = array("I", [point & 0xFFFF_FFFF for point in points])
 
     @classmethod
@@ -164,7 +166,7 @@ class Ring:
         return index if index < len(self._positions) else 0
 
     def _walk(self, start: int) -> Iterator[tuple[int, int]]:
-        """Each peer once, clockwise from index ``start``, as (index of its first point met, slot)."""
+        """Each peer once, clockwise from index ``start``, as (index of its first point met, its number)."""
         numbers = self._numbers
         peers = len(self._number_of)
         seen: set[int] = set()
@@ -177,7 +179,7 @@ class Ring:
                     return
 
     def _owner_numbers(self, position: int, n: int) -> list[int]:
-        """The slots of the first ``n`` owners, round by round over the zones."""
+        """The numbers of the first ``n`` owners, round by round over the zones."""
         if n < 1:
             raise ValueError(f"{n} owners were asked for; it must be at least 1")
         n = min(n, len(self._number_of))
@@ -211,7 +213,7 @@ class Ring:
         return rounds
 
     def _indexes(self, number: int) -> list[int]:
-        """The sorted indices of the points of the peer in ``slot``."""
+        """The sorted indices of the points of the peer with this ``number``."""
         indexes = []
         for position in peer_positions(self.peers[number]):
             index = bisect_left(self._positions, position)

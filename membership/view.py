@@ -67,10 +67,11 @@ class Member(Struct, frozen=True, array_like=True):
             with the persisted value + 1.
         zone: Peers of one zone, such as a rack, host or data centre, may fail together. It is empty where
             zones are not used.
-        weight: It sets the member's share of the ring relative to others. With 0, the least, it owns nothing.
+        weight: It sets the member's fraction of the ring relative to others. With 0, the least, it owns
+            nothing.
         slots: The peer runs this many tasks at a time.
         pid: People, and tools that kill, find the peer's process on its host by it.
-        session: It marks the process's start: of two processes with one id, the younger has the greater
+        session: It identifies the process's start: of two processes with one id, the younger has the greater
             session. It is max(persisted session + 1, wall clock in ms); see `membership.swim.duplicate_ids`.
         meta: Higher layers publish short notes here, such as (("draining", "1"),). They are sorted by key.
     """

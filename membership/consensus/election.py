@@ -12,14 +12,14 @@ registers stay correct whatever it does (point 7 of `membership.consensus.regist
 =========  ======================================================  =========  ============================
 phase      what happens                                            next       what is done
 =========  ======================================================  =========  ============================
-FOLLOWING  the leader is silent for `silence_s`, and suspected by  DOUBTING   wait for our turn: rank times
+FOLLOWING  the leader is silent for `silence_s`, and suspected by  DOUBTING   wait for our rank times
            membership, or no leader is known; or silent for                   `stagger_s`; if unhealthy,
            `desertion_s`; or for two heartbeats, and its process              after all others
            is gone, its host says; or nobody ever led
-DOUBTING   our turn                                                POLLING    poll all members
+DOUBTING   that wait is over                                       POLLING    poll all members
 POLLING    a majority, ourselves included, hears nobody            STANDING   tell the proposer to lead
 POLLING    so many hear somebody that no majority hears nobody     FOLLOWING  only we are cut off
-POLLING    `poll_timeout_s` passes                                 DOUBTING   another turn later
+POLLING    `poll_timeout_s` passes                                 DOUBTING   poll again later
 STANDING   the proposer leads                                      LEADING    a heartbeat each `heartbeat_s`
 STANDING   a heartbeat of a leader below our ballot, for a while   STANDING   it is outbid, or about to be
 any but    a heartbeat, or a poll's answer, of a leader whose      FOLLOWING  proposer, stop trying
@@ -31,7 +31,7 @@ STANDING
 
 *Rank* is a member's position in ring order, counted from the failed leader, whose successor ranks first. *Two
 signals* are combined because each alone is wrong too often. Membership monitors the process, not its
-leadership: a restarted leader is alive but leads nothing. Heartbeats alone would turn every lost packet into
+leadership: a restarted leader is alive but leads nothing. Heartbeats alone would make every lost packet cause
 a takeover. *The poll* prevents a member that is cut off only from the leader from deposing it.
 
 *A candidate that has sent a prepare above the leader's ballot* ignores heartbeats that were already in
@@ -97,6 +97,11 @@ class Election:
         members: They are in ring order, which decides their rank.
         now: The leader's silence is counted from this time, in seconds.
         nobody_led: The register is new, so there is no leader to wait for.
+
+    Attributes:
+        key, place: They name the register, and its current group.
+        phase: See the module's table.
+        leader: It is the latest leader that we know of, or None.
     """
 
     def __init__(
@@ -114,21 +119,21 @@ class Election:
         self.phase = Phase.FOLLOWING
         self.leader: NodeId | None = None
         self.fence: Fence | None = None  # of that leader
-        self._me = me
+        self._me = me  # It is this member's id.
         self.place = place
         self._members = tuple(members)
-        self._config = config
-        self._heard_at = -inf if nobody_led else now
-        self._suspected: frozenset[NodeId] = frozenset()
-        self._gone: frozenset[NodeId] = frozenset()
-        self._health = 0
-        self._poll_at = inf  # when our turn to poll has come, while DOUBTING
-        self._poll_until = inf
-        self._poll = 0
+        self._config = config  # It has the timeouts.
+        self._heard_at = -inf if nobody_led else now  # The leader's silence counts from this time.
+        self._suspected: frozenset[NodeId] = frozenset()  # The failure detector doubts these nodes.
+        self._gone: frozenset[NodeId] = frozenset()  # Of those, these are dead or refuse connections.
+        self._health = 0  # It is our awareness score, where 0 is healthy.
+        self._poll_at = inf  # While DOUBTING, we poll at this time.
+        self._poll_until = inf  # While POLLING, we give up at this time.
+        self._poll = 0  # It numbers our polls, so that late answers are ignored.
         self._silent: set[NodeId] = set()  # members that hear no leader, in this poll
         self._hearing: set[NodeId] = set()  # members that hear a leader
-        self._beat_at = inf
-        self._stood_at = -inf
+        self._beat_at = inf  # While LEADING, the next heartbeat is due then.
+        self._stood_at = -inf  # We last became a candidate then.
         self._asked: Fence | None = None  # the fence of our proposer's round, while STANDING
 
     # ------------------------------------------------------------------ what the owner tells

@@ -2,8 +2,8 @@
 
 Theory of operation
 -------------------
-A *register* is one value, a `Record`, that a small fixed group of *acceptors* keeps together. It is read and
-changed by *proposers*, of which there may be any number at once: each change is a pure function from the
+A *register* is one value, a `Record`, that a small fixed group of acceptors keeps together. It is read and
+changed by proposers, of which there may be any number at once: each change is a pure function from the
 record to its next payload. There is no log and no leader that the safety depends on; this is CASPaxos (D.
 Rystsov, "CASPaxos: Replicated State Machines without logs", 2018), which is single-decree Paxos (L. Lamport,
 "Paxos Made Simple", 2001) run over and over on a register, each time with a higher *ballot*.
@@ -15,9 +15,9 @@ Rystsov, "CASPaxos: Replicated State Machines without logs", 2018), which is sin
     a majority promised: take the record that was accepted at the highest ballot, apply the change
     Accept(b, next record, b') ────────►      unless it promised more than b: accept it,
                                ◄────────      promise b' as well, and say Accepted(b)    (on disk first)
-    a majority accepted: the record is *chosen*
+    a majority accepted: the record is chosen
 
-The *distinguished proposer*, or leader, of a key (see `membership.consensus.election`) attaches its next
+The distinguished proposer, or leader, of a key (see `membership.consensus.election`) attaches its next
 prepare, b', to each accept. In the steady state a change therefore takes one round trip and one fsync.
 Changes that arrive during a round share the next one.
 
@@ -32,7 +32,7 @@ Birth rule: an acceptor is *born* in an epoch when it first stores a record of t
 e+1, it makes no promise there; its reply `Unborn` asks for a record and is not a vote. It gets the record
 from a `Birth`, or from an `Accept` of that epoch, which proves that a majority is born. Once born in e+1, it
 answers requests for e only by redirecting to the later group. A key's first epoch starts in the same way,
-from the record written by its *founder*.
+from the record written by its founder.
 
 *Generations.* If a majority of a group is permanently lost, its register can never decide again, and the
 group must not be shrunk. Only an operator can know that the loss is permanent and start another generation: a
@@ -170,7 +170,7 @@ class BallotSource:
     def __init__(self, node: NodeId, life: int) -> None:
         self._node = node
         self._life = life
-        self._round = 0
+        self._round = 0  # It is that of the latest ballot.
 
     def above(self, ballot: Ballot) -> Ballot:
         """Take a ballot that outbids the given one and all that were taken before."""

@@ -89,6 +89,10 @@ class Swim:
 
     Raises:
         InvalidMember: `me` has no id or no address, or is not alive.
+
+    Attributes:
+        closed: These members have hung up, and were silent since. True means that their host then refused a
+            connection.
     """
 
     def __init__(
@@ -108,27 +112,28 @@ class Swim:
             me = replace(me, incarnation=mine.incarnation + 1)
         self._config = config
         self._rng = rng
-        self._awareness = Awareness(config.awareness_max)
+        self._awareness = Awareness(config.awareness_max)  # It scores our own health.
+        # It holds the member table.
         self._beliefs = Beliefs(me=me, config=config, awareness=self._awareness, base=base)
+        # It adds updates to our messages.
         self._outgoing = MessageBuilder(beliefs=self._beliefs, config=config, rng=rng)
         parts = self._beliefs, self._outgoing, self._awareness, config
         is_admitted = mine is not None and mine.session == me.session
-        self._identity = Identity(*parts, is_admitted)
-        self._detector = FailureDetector(*parts, rng)
+        self._identity = Identity(*parts, is_admitted)  # It maintains our own record.
+        self._detector = FailureDetector(*parts, rng)  # It probes the members.
         self._seeds = Seeds([address for address in seeds if address != me.address])
-        self._known_as_we_are = mine == me
-        self._started = False
-        self._gone = False
-        self._now = 0.0
-        self._gossiped_at = -inf
-        self._gossip_at = inf
-        self._sync_at = inf
-        self._reconnect_at = inf
-        self._leave_at = inf
-        self._deadline = inf
-        self._scheduled_version = -1
+        self._known_as_we_are = mine == me  # The others have our record already, so we need not announce it.
+        self._started = False  # `start` has been called.
+        self._gone = False  # Our leave has spread or timed out.
+        self._now = 0.0  # It is the time of the latest call.
+        self._gossiped_at = -inf  # We last gossiped then.
+        self._gossip_at = inf  # The next gossip is due then.
+        self._sync_at = inf  # The next exchange of the whole state is due then.
+        self._reconnect_at = inf  # A silent seed and a dead member are next tried then.
+        self._leave_at = inf  # Our leave times out then.
+        self._deadline = inf  # `next_deadline` returns it.
+        self._scheduled_version = -1  # The timers were set for this version of the member table.
         self.closed: dict[NodeId, bool] = {}
-        """The members that hung up and were silent since; True if their hosts then refused a connection."""
 
     # ------------------------------------------------------------------ what the shell calls
 
@@ -204,7 +209,7 @@ class Swim:
         return self.doubt(node, now)
 
     def doubt(self, node: NodeId, now: float) -> list[Effect]:
-        """Probe a member out of turn, since a message that it owes is overdue."""
+        """Probe a member at once, since a message that it owes is overdue."""
         if self.stopped or self._identity.leaving:
             return []
         self._wake(now)

@@ -131,7 +131,11 @@ def _is_routine(message: object) -> bool:
 
 
 class PeerEngine:
-    """The engine of a peer (`p2p.core.service.EngineService`)."""
+    """The engine of a peer (`p2p.core.service.EngineService`).
+
+    Attributes:
+        parts: They do the work, and this class only routes to them.
+    """
 
     handles = frozenset(get_args(OtherMessage)).union(
         _REGISTER_MESSAGES,
@@ -152,14 +156,14 @@ class PeerEngine:
     def __init__(self, parts: EngineParts) -> None:
         self.parts = parts
         parts.context.router = self
-        self._handover = Handover(parts)
-        self._part_reads = PartReads(parts.store, parts.context.answer)
-        self._sweep_at = inf
-        self._messages_shed = 0
-        self._view_version = -1
-        self._refusing: frozenset[NodeId] = frozenset()
-        self._next_housekeeping = parts.ticked_at
-        self._warm_at = parts.ticked_at + WARM_AFTER_S
+        self._handover = Handover(parts)  # It passes our work on when we leave.
+        self._part_reads = PartReads(parts.store, parts.context.answer)  # It reads parts for clients.
+        self._sweep_at = inf  # The files of dropped jobs are removed then.
+        self._messages_shed = 0  # So many messages were dropped because the queue was full.
+        self._view_version = -1  # The parts know this version of the view.
+        self._refusing: frozenset[NodeId] = frozenset()  # They know that these suspects refuse connections.
+        self._next_housekeeping = parts.ticked_at  # Periodic cleaning is due then.
+        self._warm_at = parts.ticked_at + WARM_AFTER_S  # The next idle child process is started then.
         self.warmth_is_wanted = True  # children that wait for work; otherwise they start with it
 
     def start(self, now: float) -> Sequence[Effect]:

@@ -1,7 +1,7 @@
 """Assigns each task a *home*, the peer that should run it, by its position on the ring.
 
 A task's key (its split's, see `mapreduce.packing.specs.spec.InputSplit`) goes to the first peer clockwise
-whose load stays within 1.25 times its share (Mirrokni, Thorup, Zadimoghaddam, *Consistent Hashing with
+whose load stays within 1.25 times its fair load (Mirrokni, Thorup, Zadimoghaddam, *Consistent Hashing with
 Bounded Loads*, 2016, section 2). `membership.ring_loads.assign` does it without slack for a few keys, with
 replicas and zones. This is the form for the thousands of tasks of a stage, which need only a first owner. It
 is cheap per key and per peer, and never scans all points of the ring (64 per peer).

@@ -217,7 +217,7 @@ class StageRecord(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         tasks: The stage has this many tasks.
-        partitions: The step has this many. A reduce stage with only one task for several is *merged*.
+        partitions: The step has this many. A reduce stage with only one task for several is called merged.
         places: Each target list names the peers that should hold some of the outputs, as indexes into
             `JobRecord.nodes`. `mapreduce.engines.ring.replicas.placement` says which list an output belongs
             to.

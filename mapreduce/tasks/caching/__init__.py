@@ -2,13 +2,13 @@
 
 Theory
 ------
-A cache is a set of *entries* (`result_entries`). Each binds a pickled result to the key of a row and the
+A cache is a set of entries (`result_entries`). An *entry* binds a pickled result to the key of a row and the
 version of a function. The set lies in a flat folder, in files that are never rewritten:
 
 - A *log* (`result_logs`) belongs to one process, which appends to it after each call.
 - A *table* (`result_tables`) is an immutable SQLite file with an index.
 
-*Sealing* turns logs into a table, and *merging* turns tables into one, so a reader has few files. An entry
+*Sealing* turns logs into a table, and merging turns tables into one, so a reader has few files. An entry
 that is in two files does no harm, so both can be interrupted and repeated.
 
 A task uses a `Store`, which looks in the tables and in the logs of its machine. A client uses `Caches`. On
@@ -28,7 +28,7 @@ Why it is safe
    for empty would pay for every row again.
 5. No call begins unless the disk has room for its result. On a ring, the task then moves to another peer.
 6. A new entry is later than all that its client has seen, whatever the clocks say. A result that `redo`
-   replaces is hidden by a mark that follows its successor, and merges keep both.
+   replaces is hidden by a *tombstone* that follows the new result, and merges keep both.
 7. Results are bytes to all but the tasks. Only `kept --show` looks into their pickles, and runs no code.
 8. A version notes what its calls have read (`reads`). A change of that gets a warning. A result for which its
    worker lacked something is not used once the run has failed for that, and the job sends it.

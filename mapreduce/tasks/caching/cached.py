@@ -17,7 +17,7 @@ EDIT_TEXT = re.compile(rf"{_DIGITS}(-{_DIGITS})*(\+{_DIGITS})?")
 
 
 Setting = tuple[str, str, str, tuple[str, ...], tuple[str, ...]]
-"""A module, its global, a path in that, its marks, and the client's variables that have its value.
+"""A module, its global, a path in that, digests of the value, and the client's variables that have it.
 
 See `mapreduce.engines.kept.versions.imported_objects`.
 """

@@ -76,7 +76,14 @@ class Lookup(NamedTuple):
 
 
 class _Shared:
-    """What the attempts of one step share in a process. A new store would read all logs again."""
+    """What the attempts of one step share in a process. A new store would read all logs again.
+
+    Attributes:
+        store: It finds and adds the results.
+        has_looked_up, has_called: Some row has been looked up here, and some row computed.
+        wants_sample: The next result is to be stored as a note too, for messages.
+        noted: These reads have their notes already.
+    """
 
     def __init__(self, folders: Folders, cached: Cached) -> None:
         accepts_all = cached.ignore_edits is True and not cached.accepted
@@ -120,26 +127,28 @@ class CachedCalls:
         fall_back: Callable[[list[Any], GivenUp], Iterator[Any]] | None = None,
     ) -> None:
         self._difference = difference
-        self._fallback, self._fall_back = fallback, fall_back
-        self._cached = cached
+        self._fallback, self._fall_back = fallback, fall_back  # They serve a call that has failed for good.
+        self._cached = cached  # It is what the job says about the cache.
         self._redo = redo
+        # Its entries count too, unless it is "".
         self._other_method = cached.other_method if cached.accepts_edits else ""
-        self._name = cached.name
-        self._reused = cached.reused_counter
-        self._computed = cached.computed_counter
+        self._name = cached.name  # It is the cache's, for messages.
+        self._reused = cached.reused_counter  # This counter counts the rows with a stored result.
+        self._computed = cached.computed_counter  # This one counts the rows that the function has got.
         self._method = method
         self._place = place
         self._takes_csv_rows = takes_csv_rows
-        self._pickles = ResultPickles(function)
+        self._pickles = ResultPickles(function)  # It pickles and opens the results.
+        # It returns the result in an entry's bytes.
         self._opened = self._opened_list if method == "flat_map" else self._pickles.opened
         self._prepare = prepare
-        self._transform: Transform | None = None
-        self._shared = _shared_for(cached)
-        self._store = self._shared.store
-        self._watch = ReadWatch.current()
-        self._reads = self._watch.of_cache(cached.name)
+        self._transform: Transform | None = None  # It is what `prepare` has returned, after the first miss.
+        self._shared = _shared_for(cached)  # It outlasts the attempt.
+        self._store = self._shared.store  # It finds and adds the results.
+        self._watch = ReadWatch.current()  # It observes which variables and files the calls read.
+        self._reads = self._watch.of_cache(cached.name)  # It has those of this cache.
         self._reads.has_news = True
-        self._trailer = b""
+        self._trailer = b""  # These tags follow the pickle of each new result.
 
     def close(self) -> None:
         """Make the results durable."""
@@ -313,7 +322,7 @@ class CachedCalls:
             self._refuse(f"has a redo= that fails for the result {short_repr(result)}: {error_line(error)}")
 
     def _needs_redo_too(self, entry: Entry) -> bool:
-        """An entry behind a refused one may be a good result of another version, which must stay."""
+        """Behind an entry that `redo` rejects may be a good result of another version, which must stay."""
         with suppress(Exception):  # the test was not written for that version's results
             return self._test(self._opened(entry.result))
         return False

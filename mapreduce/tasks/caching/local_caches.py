@@ -93,7 +93,7 @@ class LocalCaches:
             yield self._folder(name)
 
     def add_table(self, name: str, source: str) -> None:
-        """Copy a table into a cache, under its own name. The lock keeps a sealer from removing its half."""
+        """Copy a table into a cache, under its own name. The lock protects the partial copy from sealing."""
         with self.opened(name) as folder, self._locked(name, "sealer", fcntl.LOCK_EX), self._explained():
             target = os.path.join(folder, os.path.basename(source))
             with open(source, "rb") as table, open(target + UNFINISHED, "wb") as copy:
@@ -210,7 +210,7 @@ def version_of_log(path: str) -> bytes | None:
 def write_tables(folder: str, logs: Iterable[LogReader]) -> list[str]:
     """Write what is new in the logs of one version, as a table for each version, and return their paths.
 
-    Such logs have only small entries of other versions, which hide replaced results. Their tables come last.
+    Such logs have only tombstones of other versions. Their tables come last.
     """
     others: list[Entry] = []
 

@@ -35,8 +35,8 @@ class LogIndex:
     """
 
     def __init__(self) -> None:
-        self._readers: list[LogReader] = []
-        self._numbers: dict[str, int] = {}
+        self._readers: list[LogReader] = []  # Each log has one, which knows how far it is indexed.
+        self._numbers: dict[str, int] = {}  # It has each log's index in `_readers`, by its path.
         self.has_met_damage = False
 
     @cached_property

@@ -34,7 +34,7 @@ __all__ = [
     "noted",
 ]
 
-# The kinds of notes that tasks store, and their words.
+# The kinds of notes that tasks store, and the texts in each.
 ACCEPTED = "accepted"  # in hex, the earlier versions that a text of `ignore_edits` has named
 COLUMNS = "columns"  # the names in a row, in order
 FULL_RUN = "full run"  # none; it cancels `PREVIEW`
@@ -65,6 +65,6 @@ def is_note(name: str) -> bool:
 
 
 def noted(names: Iterable[str], kind: str) -> list[tuple[str, ...]]:
-    """Return the words of each note of one kind, sorted."""
+    """Return the texts in each note of one kind, sorted."""
     start = f"@{kind} "
     return sorted({tuple(json.loads(name.removeprefix(start))) for name in names if name.startswith(start)})

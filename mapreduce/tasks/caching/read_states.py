@@ -1,4 +1,4 @@
-"""What counts of a variable or a file that cached calls have read. A new key or token is no change.
+"""What counts of a variable or a file that cached calls have read. A new API key or token is no change.
 
 Shell: reads files.
 """

@@ -2,18 +2,19 @@
 
 Theory
 ------
-The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its scope. A use counts
+The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its `Scope`. A use counts
 
 - for all caches, while the job is loaded or its initializer runs, and within a function that has
   `functools.cache`: any function may get what those have built;
 - for one cache, while one of its calls runs, or its class is built;
 - otherwise for none, so the function that parses a stored answer may read what it likes.
 
-Left out are keys, the files of the machine and of installed packages, side files, what was written since the
-job began, and a file that only one row names. If a peer lacks a row's file, its folder is noted instead.
-So it is for a missing word of a command line, which may be a key rather than a path.
+Left out are API keys, the files of the machine and of installed packages, side files, what was written since
+the job began, and a file that only one row names. If a peer lacks a row's file, its folder is noted instead.
+So it is for a missing word of a command line, which may be an API key rather than a path.
 
-Each name costs a few looks at the stack, and only so many are looked at. So a call costs as much as ever.
+Each name costs a few inspections of the stack, and only so many names are inspected. So a call costs as much
+as ever.
 
 Shell: listens to this process, and looks at files.
 """
@@ -53,8 +54,8 @@ from mapreduce.tasks.shared_folder import current_folder
 __all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
 
 MAX_NOTED = 32  # files, or variables of one origin, for each cache
-MAX_NAMES = 10_000  # of paths and variables that are looked at, for each cache
-MAX_INSPECTIONS = 4  # at one of them, since a library may ask first
+MAX_NAMES = 10_000  # of paths and variables that are inspected, for each cache
+MAX_INSPECTIONS = 4  # of one of them, since a library may ask first
 MAX_LISTINGS = 64  # of the environment
 MAX_USES = 1_000  # so many files are compared with the rows in flight
 _ALL_CACHES = ""
@@ -90,7 +91,7 @@ class CallReads:
         self.has_news = True
 
     def takes(self, kind: str, name: str, origin: str) -> bool:
-        """Whether a use is news, and there is room for its note."""
+        """Whether a use is new, and there is room for its note."""
         earlier = self.found.get((kind, name))
         if earlier is not None and (earlier.origin, origin) not in _CLOSER_ORIGINS:
             return False
@@ -107,21 +108,25 @@ class ReadWatch:
 
     def __init__(self, code: Code | None = None) -> None:
         self.is_setting_up = False
+        # It lacks the user's files and variables.
         self._is_on_peer = code is not None and code.environment.is_elsewhere
-        self._sent = dict(code.environment.variables) if code else {}
+        self._sent = dict(code.environment.variables) if code else {}  # The client has sent these variables.
+        # On a peer, the job's code lies there.
         self._code_folder = code.sys_path[0] if code and self._is_on_peer else ""
+        # The client has that code there.
         self._script_folder = dict(code.origins).get("", "") if code else ""
-        self._project = current_directory() or os.sep
-        self._began_s = time.time()
-        self._caches = {_ALL_CACHES: CallReads()}
+        self._project = current_directory() or os.sep  # Paths below it are noted as relative ones.
+        self._began_s = time.time()  # A file that is younger was written by the job.
+        self._caches = {_ALL_CACHES: CallReads()}  # It has what was found, by the cache's name.
+        # It counts how often each name was inspected, by the caches whose calls were running.
         self._inspections: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(
             Counter
         )  # by running caches
-        self._uses = 0
-        self._named_by: dict[str, set[bytes]] = {}  # the keys of the rows that have named each file
-        self._observer = Observer(self)
-        self._heard = self._observer.handlers()
-        self._users: list[CallReads] = []  # of the last variable
+        self._uses = 0  # So many uses of files have been compared with the rows.
+        self._named_by: dict[str, set[bytes]] = {}  # It has the keys of the rows that have named each file.
+        self._observer = Observer(self)  # It says what the process uses.
+        self._heard = self._observer.handlers()  # They are the observer's hooks, by event.
+        self._users: list[CallReads] = []  # The last variable was read for these caches.
 
     @staticmethod
     def current() -> ReadWatch:
@@ -133,7 +138,7 @@ class ReadWatch:
         return watch
 
     def handlers(self) -> Mapping[str, Any]:
-        """Return the probes for `hooks.listening`."""
+        """Return the hooks for `hooks.listening`."""
         others = {event: one for event, one in self._heard.items() if event != "module"}
         return others | {
             "variable": self._on_variable,
@@ -142,7 +147,7 @@ class ReadWatch:
         }
 
     def of_cache(self, name: str) -> CallReads:
-        """Return the part of one cache."""
+        """Return what was found for one cache."""
         return self._caches.setdefault(name, CallReads())
 
     def news(self, own: CallReads, version: bytes) -> list[Read]:

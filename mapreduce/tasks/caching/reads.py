@@ -1,7 +1,7 @@
-"""What a version's calls have read besides their rows: variables and files. Both sides describe them here.
+"""What a version's calls have read besides their rows: variables and files.
 
 A worker notes each (`read_watch`), and a later client compares the notes with what it has itself
-(`mapreduce.engines.kept.changed_reads`). A note holds no value, only a salted digest of a *state*
+(`mapreduce.engines.kept.changed_reads`). A note holds no value, only a salted digest of what counts of it
 (`read_states`).
 
 A *tag* ties a result to something that its peer had in place of the user's. Tags follow the result's pickle,
@@ -40,7 +40,7 @@ FILE = "file"
 USER = "user"  # the worker had the user's own
 PEER = "peer"  # it was not sent, so the peer had its own, or none
 LIBRARY = "library"  # likewise, but only a library has asked
-NEEDED = "needed"  # as `LIBRARY`, but no mere probe: a field of the user's settings, or a missing key
+NEEDED = "needed"  # as `LIBRARY`, but not optional: a field of the user's settings, or a missing key
 UNNAMED = "unnamed"  # the peer lacked something in this folder, whose name may be a secret
 WRITTEN = "written"  # calls write this file, so its other notes say nothing
 

@@ -37,7 +37,7 @@ class Entry(NamedTuple):
 
 
 REPLACED = b""
-"""An entry with this result hides those of its key and version, up to its own time. It counts as no row."""
+"""The result of a tombstone, which hides the entries of its key and version up to its own time."""
 
 INGREDIENTS_KEY = bytes(16)
 """No row has this key. Its result is the version's ingredients and some of its `notes`, as JSON."""
@@ -77,7 +77,7 @@ def entry_of(key: bytes, version: bytes, time_ns: int, result: bytes) -> Entry:
 
 
 def entries_of_notes(version: bytes, notes: Iterable[str]) -> list[Entry]:
-    """Return the content of a table that only adds notes. It lists its version by an entry that is no row."""
+    """Return the content of a table that only adds notes. It lists its version by a tombstone."""
     text = json.dumps(dict.fromkeys(notes, ""))
     return [entry_of(INGREDIENTS_KEY, version, 0, text.encode()), entry_of(_NO_ROW, version, 0, REPLACED)]
 

@@ -79,6 +79,7 @@ class LogReader:
     Attributes:
         offset: The next reading begins here.
         is_damaged: Some bytes were skipped.
+        path: The log lies there.
     """
 
     def __init__(self, path: str, offset: int = 0) -> None:
@@ -147,7 +148,7 @@ def _locked(path: str, flags: int = 0) -> int | None:
 
 @contextmanager
 def claimed(path: str) -> Iterator[bool]:
-    """Say whether a log is at rest. If so, nothing is appended to it within the block."""
+    """Say whether a log has no writer. If so, nothing is appended to it within the block."""
     descriptor = _locked(path)
     try:
         yield descriptor is not None
@@ -171,15 +172,18 @@ class LogWriter:
 
     Args:
         ingredients: Each log begins with this entry.
+
+    Attributes:
+        path: It is that of the current log, or "" if the next append begins a new one.
     """
 
     def __init__(self, folder: str, ingredients: Entry) -> None:
-        self._folder = folder
+        self._folder = folder  # Its logs lie there.
         self._ingredients = ingredients
-        self._descriptor: int | None = None
-        self._syncer: RestingThread | None = None
-        self._is_released = threading.Event()
-        self._sync_error: OSError | None = None
+        self._descriptor: int | None = None  # It is open and locked, or None while the log may be sealed.
+        self._syncer: RestingThread | None = None  # It syncs the log every `SYNC_AFTER_S`.
+        self._is_released = threading.Event()  # It tells that thread to end.
+        self._sync_error: OSError | None = None  # That thread has met it, and `release` raises it.
         self.path = ""
 
     def open(self) -> int:
@@ -190,7 +194,7 @@ class LogWriter:
             return self._descriptor
         descriptor = _locked(self.path) if self.path else None
         is_new = descriptor is None
-        while descriptor is None:  # repeats only if a sealer has taken the empty file
+        while descriptor is None:  # repeats only if sealing has taken the empty file
             make_folder(self._folder)
             self.path = os.path.join(self._folder, os.urandom(12).hex() + LOG)
             descriptor = _locked(self.path, os.O_CREAT | os.O_EXCL)

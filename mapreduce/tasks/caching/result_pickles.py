@@ -32,8 +32,8 @@ class ResultPickles:
 
     def __init__(self, function: object) -> None:
         self.are_ordinary = True
-        self._function = function
-        self._named: dict[str, Any] = {}
+        self._function = function  # Classes are sought first among what it can reach.
+        self._named: dict[str, Any] = {}  # These have been found, by their qualified names.
 
     def pickle_of(self, result: object) -> bytes:
         """Return the pickle of a result."""
@@ -105,7 +105,7 @@ class _NamingPickler(ExactPickler):
 class _NamingUnpickler(pickle.Unpickler):
     def __init__(self, pickled: bytes, pickles: ResultPickles) -> None:
         super().__init__(io.BytesIO(pickled))
-        self._pickles = pickles
+        self._pickles = pickles  # It finds a class by its name.
 
     def persistent_load(self, pid: str) -> Any:
         return self._pickles.named(pid)

@@ -127,16 +127,19 @@ class Store:
         accepted: Sequence[bytes] = (),
         began_ns: int = 0,
     ) -> None:
-        self._folders = folders
-        self._version = version
+        self._folders = folders  # The tables and logs lie there.
+        self._version = version  # New entries get it.
         self._ingredients = dict(ingredients)
+        # Each accepted version has a rank, and 0 is the best.
         self._ranks = {one: rank for rank, one in enumerate(accepted or [version])}
         self._began_ns = began_ns
         self._ignore_edits = ignore_edits
+        # This file exists while the ring takes no more.
         self._full_path = os.path.join(folders.logs, CACHE_FULL_FILE)
-        self._writers = os.cpu_count() or 1
+        self._writers = os.cpu_count() or 1  # So many processes may add a result at once.
+        # They are the size of the largest `add`, the size of all, and their number.
         self._largest_bytes = self._added_bytes = self._adds = 0
-        self._of_parents: list[object] = []
+        self._of_parents: list[object] = []  # A forked child keeps its parent's databases here, unused.
         self._begin()
         _open_stores.add(self)
 
@@ -272,7 +275,7 @@ class Store:
             )
         now_ns = max(time.time_ns(), self._began_ns)
         new = [entry_of(key, self._version, now_ns, result) for key, result in entries]
-        # The marks come last: a torn write must not hide a result that nothing has replaced.
+        # The tombstones come last: a torn write must not hide a result that nothing has replaced.
         new += [entry_of(old.key, old.version, old.time_ns, REPLACED) for old in replaced]
         with self._lock:
             try:

@@ -76,7 +76,11 @@ _new_entry = partial(tuple.__new__, Entry)  # the constructor takes twice as lon
 
 
 class DamagedTable(Exception):
-    """Some of the table at `path` is not as it was written."""
+    """Some of the table at `path` is not as it was written.
+
+    Attributes:
+        path: The table lies there.
+    """
 
     def __init__(self, path: str) -> None:
         super().__init__(f"{path} is damaged")
@@ -92,14 +96,14 @@ class Table:
     """An open table, which stays readable if it is removed. Methods raise `DamagedTable` or `OSError`."""
 
     def __init__(self, path: str, memory_bytes: int = 0) -> None:
-        self._path = path
+        self._path = path  # It is kept for errors.
         address = f"file:{quote(os.fsencode(path))}?mode=ro&immutable=1"
         try:
-            self._database = sqlite3.connect(address, uri=True, check_same_thread=False)
+            self._database = sqlite3.connect(address, uri=True, check_same_thread=False)  # It is read-only.
         except sqlite3.Error as error:
             os.close(os.open(path, os.O_RDONLY))  # it names the cause
             raise _translated(error, path) from None
-        self._execute = self._database.cursor().execute
+        self._execute = self._database.cursor().execute  # One SQLite cursor serves all lookups.
         with suppress(sqlite3.Error, UnicodeError):  # the first query reports it
             self._execute(f"PRAGMA cache_size = -{max(memory_bytes, MIN_MEMORY_BYTES) >> 10}")
             self._execute("BEGIN")  # or each lookup would begin and end its own transaction

@@ -1,6 +1,6 @@
 """Shows a stored result as text, without importing or calling anything that its pickle names.
 
-Each class or function of the pickle becomes a stand-in, which only collects what it is given.
+Each class or function of the pickle becomes a `_StandIn`, which only collects what it is given.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ def text_of(pickled: bytes) -> str:
         ):
             result = [_Unpickler(io.BytesIO(one)).load() for one in result]
         text = _Brief().repr(result)
-    except Exception:  # a stand-in lacks something of its class
+    except Exception:  # a `_StandIn` lacks something of its class
         return f"<{len(pickled):,} bytes>"
     return text if len(text) <= MAX_CHARS else text[: MAX_CHARS - 1] + "…"
 
@@ -63,7 +63,8 @@ class _Unpickler(pickle.Unpickler):
 class _Brief(Repr):
     def __init__(self) -> None:
         super().__init__()
-        self.maxstring = self.maxother = MAX_CHARS
+        self.maxstring = self.maxother = MAX_CHARS  # `Repr` cuts single values at this length.
+        # It shows so many items and levels of containers.
         self.maxlist = self.maxtuple = self.maxdict = self.maxset = self.maxlevel = 10
 
     def repr1(self, x: Any, level: int) -> str:

@@ -29,8 +29,8 @@ class Columns:
 
     def __init__(self, notes: Iterable[str] = ()) -> None:
         notes = list(notes)
-        self._layouts = set(noted(notes, COLUMNS))
-        self._types = set(noted(notes, TYPE))
+        self._layouts = set(noted(notes, COLUMNS))  # Each is the names in some row, in order.
+        self._types = set(noted(notes, TYPE))  # Each is a column and the type of one of its values.
 
     def add(self, row: object) -> list[str]:
         """Return the notes that a row adds."""

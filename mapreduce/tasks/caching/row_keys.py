@@ -115,7 +115,7 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
 }
 
 
-# -- objects: a name, and some parts -------------------------------------------------------------------
+# -- objects: a name, and some values ------------------------------------------------------------------
 
 
 def _object(value: Any) -> str:
@@ -168,7 +168,7 @@ def _array(array: Any) -> tuple[object, ...]:
 
 
 def _time(value: Any) -> tuple[object, ...]:
-    """Return the parts of a time. Its zone counts by name, since readers take whichever library is there."""
+    """Return the values of a time. Its zone counts by name, since readers take whichever library is there."""
     zone = value.tzinfo
     names = (getattr(zone, name, None) for name in ("key", "zone", "_filename"))  # zoneinfo, pytz, dateutil
     return value.isoformat(), value.fold, next(filter(None, names), None) or value.tzname()

@@ -1,10 +1,10 @@
 """Has a job wait while another process of this machine fills the same cache from the same input.
 
-Both would miss the same rows at about the same time, and pay twice for most of them. A *turn* is a POSIX
-lock on a file that holds its owner's process id. Such a lock suits in three ways: it ends with its process,
+Both would miss the same rows at about the same time, and pay twice for most of them. So a job takes a POSIX
+lock on a file, and writes its process id into it. Such a lock suits in three ways: it ends with its process,
 forked workers do not inherit it, and the kernel refuses a wait that would never end.
 
-A turn only saves calls. So a job that cannot get one runs without it.
+The lock only saves calls. So a job that cannot get it runs without it.
 
 Shell: makes, locks and removes files.
 """
@@ -25,10 +25,10 @@ _owners: dict[tuple[int, str], object] = {}  # by process id and path; a forked 
 
 @contextmanager
 def work_lock(path: str, on_wait: Callable[[str], object]) -> Iterator[None]:
-    """Hold the turn with this file for the block. `on_wait` gets the id of each process that is awaited."""
+    """Hold the lock of this file for the block. `on_wait` gets the id of each process that is awaited."""
     key, mine = (os.getpid(), path), object()
     with ExitStack() as stack:
-        # Another job of this process may need its caller to go on. And closing the file would end its turn.
+        # Another job of this process may need its caller to go on. And closing the file would end its lock.
         if _owners.setdefault(key, mine) is mine:
             stack.callback(_owners.pop, key)
             with suppress(OSError):
@@ -38,7 +38,7 @@ def work_lock(path: str, on_wait: Callable[[str], object]) -> Iterator[None]:
 
 def _take(path: str, on_wait: Callable[[str], object], stack: ExitStack) -> None:
     os.makedirs(os.path.dirname(path), exist_ok=True)
-    while True:  # repeats whenever another process has ended its turn
+    while True:  # repeats whenever another process has released the lock
         with ExitStack() as attempt:
             file = attempt.enter_context(open(path, "a+b", buffering=0))
             try:

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 __all__ = ["Loop", "Threads", "Try", "loop_of_process", "own_contexts", "threads_of_step"]
 
-# Stacks count against the memory limit, used or not. Together they get this share of it.
+# Stacks count against the memory limit, used or not. Together they get this fraction of it.
 STACKS_FRACTION = 0.25
 LEAST_STACK_BYTES = 512 << 10  # JSON nested to Python's recursion limit still fits
 MOST_STACK_BYTES = 8 << 20
@@ -42,13 +42,19 @@ MOST_STACK_BYTES = 8 << 20
 
 @dataclass(eq=False, slots=True)
 class Try:
-    """One try of a call. Only its runner writes to it, until that puts it into `ended`.
+    """One try of a call. Only the thread that runs it writes to it, until that puts it into `ended`.
 
     Attributes:
         work: It returns the results, or a coroutine that does.
         input_path: If it is None, `part_path` answers for it.
         listed: These are the reasons that it has given to `task.report_skipped`.
         is_cancelled: It was still running when `Loop.cancel` took effect.
+        ended: Its runner puts it into this queue when it is over.
+        attempt: It has this `task.attempt`.
+        part_path: It returns `task.input_path` if `input_path` is None.
+        began_at: It was started at this time.
+        counters: They are its own `task.counters`.
+        results, error: `work` has returned the first, or raised the second.
     """
 
     work: Callable[[], Any]
@@ -113,11 +119,12 @@ class Threads:
     """Has as many threads as it has had tries at once."""
 
     def __init__(self) -> None:
+        # These tries wait for a thread. None ends one.
         self._waiting: SimpleQueue[Try | None] = SimpleQueue()
-        self._count = 0
+        self._count = 0  # So many threads have been started.
 
     def start(self, tries: list[Try], running: int, most: int) -> None:
-        """Start tries. With them so many are `running`, of at `most` so many.
+        """Start tries. Including them, `running` are under way, and `most` is the limit.
 
         Raises:
             JobDefinitionError: there is no room for another thread.
@@ -182,9 +189,9 @@ class Loop:
     def __init__(self) -> None:
         import asyncio
 
-        self._loop = asyncio.new_event_loop()
-        self._cancellation = asyncio.CancelledError
-        self._tasks: dict[Try, asyncio.Task[None]] = {}
+        self._loop = asyncio.new_event_loop()  # It runs in a daemon thread.
+        self._cancellation = asyncio.CancelledError  # It is stored because asyncio is imported only here.
+        self._tasks: dict[Try, asyncio.Task[None]] = {}  # Each running try has an asyncio task.
         threading.Thread(target=self._serve, name="event-loop", daemon=True).start()
 
     def start(self, tries: list[Try], running: int, most: int) -> None:  # noqa: ARG002  # as `Threads`
@@ -211,7 +218,7 @@ class Loop:
         while True:
             with suppress(
                 SystemExit, KeyboardInterrupt
-            ):  # a call's own task has them too, and passes them on
+            ):  # a call's own asyncio task has them too, and passes them on
                 self._loop.run_forever()
 
     def _start(self, tries: list[Try]) -> None:
@@ -219,7 +226,7 @@ class Loop:
             self._tasks[one] = self._loop.create_task(self._awaited(one))
 
     def _cancel(self, one: Try) -> None:
-        """It waits for one round, since a coroutine that is cancelled before its start would not report."""
+        """Let the loop run once first: a coroutine that is cancelled before its start would not report."""
 
         def cancel() -> None:
             if one in self._tasks:

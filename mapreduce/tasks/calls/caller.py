@@ -1,8 +1,8 @@
 """Serves the loops that make an attempt's calls: asks `retry_rule` for them, pauses, and tells the user.
 
-The stages of a dataset find it as `task._caller`.
+A dataset's `Chain` finds it as `task._caller`.
 
-Shell: reads the clock, sleeps, writes the mark, and leaves files for the stage's other attempts.
+Shell: reads the clock, sleeps, writes the mark, and writes files for the stage's other attempts.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class CallSetup(NamedTuple):
     """What an attempt knows before its first call.
 
     Attributes:
-        stage_path: The stage's attempts on this machine tell each other things by files that begin so.
+        stage_path: The stage's attempts on this machine communicate through files with this prefix.
         attempt: A first try has this `task.attempt`.
         max_attempts, failed_calls: See `StepSetup` and `MapOrder`.
         limit_s: It is the time limit, or 0.
@@ -108,11 +108,16 @@ class Caller:
         witnesses: They are None unless a row that crashes or hangs may be given up.
         trial: The attempt passes no row of its own, but seeks a witness for its first one.
         windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.
-        used_up: The row with this number has crashed or hung in all tries of this function, with this error.
+        used_up: It has the number of a row that has crashed or hung in all its tries, the function, and the
+            error.
         why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
         passed: If it is set, it counts the calls of a dataset's functions, by the id of their `Call`.
         limits_each_call: A declared function has its own loop, so the time limit is not for the whole task.
         has_paused: It has repeated a call, however promptly.
+        setup: It is fixed for the attempt.
+        tries: It counts the tries of the calls on the tape.
+        long_calls: Functions with a loop of their own have returned from so many long calls.
+        position: It says where the latest row comes from, for messages.
     """
 
     def __init__(self, setup: CallSetup, attempt: CallingAttempt) -> None:
@@ -136,11 +141,12 @@ class Caller:
         self.long_calls = 0
         self.limits_each_call = self.has_paused = False
         self.position = attempt.position
-        self._attempt = attempt
-        self._is_slow = self._is_waiting = False
-        self._wait_s: float | None = None  # of the pause that is due
+        self._attempt = attempt  # It makes the calls.
+        self._is_slow = self._is_waiting = False  # Slow calls have returned; `wait` is sleeping.
+        self._wait_s: float | None = None  # The next retry is due after this pause.
+        # A loop beneath the tape has decided this about its error, which the tape's loop gets next.
         self._ending: tuple[Decision, FailedCall] | None = None
-        self._failed_call: FailedCall | None = None
+        self._failed_call: FailedCall | None = None  # The attempt's failure counts for this call.
 
     # -- what the attempt and its tape ask -------------------------------------------------------------
 
@@ -199,7 +205,7 @@ class Caller:
         else:
             self.trial = RowTrial(call, self.witnesses, setup.mark)
 
-    # -- what a dataset's stages ask -------------------------------------------------------------------
+    # -- what a dataset's chain asks -------------------------------------------------------------------
 
     def index_of(self, call: Call) -> int:
         """Return how many of the user's functions come before this one in its step."""
@@ -218,7 +224,7 @@ class Caller:
             yield argument
 
     def is_declared(self, call: Call) -> bool:
-        """Whether a function needs no earlier rows, by the user's word."""
+        """Whether a function needs no earlier rows, as the user has declared."""
         declaration = self.setup.declaration
         return bool(call.fallback or (call.divisible if declaration is None else declaration))
 
@@ -465,7 +471,7 @@ class Caller:
         )
 
     def is_first_with(self, event: str) -> bool:
-        """Leave news for the stage's attempts on this machine; return False if one has done so before."""
+        """Record an event for the stage's attempts on this machine; return False if one has already."""
         try:
             open(f"{self.setup.stage_path}.{event}", "xb").close()
         except OSError:

@@ -16,7 +16,8 @@ from traceback import walk_tb
 
 __all__ = ["clear_frames", "collect_cycles"]
 
-# A full collection takes long beside a large library. It may take so long at first, and this share later.
+# A full collection takes long beside a large library. It may take so long at first, and this fraction of the
+# time later.
 ALLOWANCE_S = 0.5
 TIME_FRACTION = 0.05
 

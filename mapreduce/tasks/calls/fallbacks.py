@@ -35,7 +35,12 @@ _unauthorized: dict[str, int] = {}
 
 
 class GivenUp(Exception):
-    """A call has failed for good, with this error and answer."""
+    """A call has failed for good, with this error and answer.
+
+    Attributes:
+        error: The last try has raised it.
+        status: It is the HTTP status in that error, or 0.
+    """
 
     def __init__(self, error: BaseException, answer: Answer | None = None) -> None:
         super().__init__()
@@ -47,8 +52,9 @@ class Fallback:
     """The fallback of one function in one attempt."""
 
     def __init__(self, call: Call, caller: Caller) -> None:
-        self._call = call
-        self._caller = caller
+        self._call = call  # It has the user's function and fallback.
+        self._caller = caller  # It is that of the attempt.
+        # These counters count the rows that have fallen back, and say that some row has a result.
         self._fallen, self._results = counter_names(
             task.step, caller.setup.mapper, caller.index_of(call), call.place
         )

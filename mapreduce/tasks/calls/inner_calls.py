@@ -4,7 +4,7 @@ To a tape, a dataset's functions are one. But `map(fetch).map_batches(embed, siz
 of its calls, and they must not share three tries. And a task that must stay whole has no tape at all.
 
 A retry gets the same row, restored. A copy would not do: a filter passes its own row on, and rows may share
-their parts. A generator's call lasts until its first result, or until its last if it has a fallback.
+the objects in them. A generator's call lasts until its first result, or until its last if it has a fallback.
 
 Each call has the whole time limit, so each renews it. A generator then never seems to take long,
 and is timed here instead.
@@ -47,7 +47,13 @@ _MISTAKES = (ArithmeticError, AssertionError, AttributeError, LookupError, NameE
 
 
 class _Pace:
-    """The calls of one function that have returned in this process."""
+    """The calls of one function that have returned in this process.
+
+    Attributes:
+        calls, took_s: So many have returned, after this long in all.
+        long_calls: So many of them have taken `LONG_CALL_S` or longer.
+        quick_tasks: In so many tasks the function has proved too quick for snapshots.
+    """
 
     __slots__ = ("calls", "long_calls", "quick_tasks", "took_s")
 
@@ -61,7 +67,7 @@ class _Pace:
         return has_evidence and self.took_s >= self.calls * SLOW_ROW_S
 
 
-_paces: dict[int, _Pace] = {}  # of the running step, by the function's place in it
+_paces: dict[int, _Pace] = {}  # of the running step, by the function's index in it
 
 
 class InnerCall:
@@ -72,6 +78,7 @@ class InnerCall:
 
     Attributes:
         is_followed: Its calls can be repeated.
+        fallback: It is None unless the user has given one.
     """
 
     def __init__(
@@ -79,18 +86,20 @@ class InnerCall:
     ) -> None:
         self.is_followed = True
         self.fallback = Fallback(call, caller) if call.fallback else None
-        self._function = function
-        self._caller = caller
+        self._function = function  # It takes a row or a batch.
+        self._caller = caller  # It decides about each failure.
         self._is_cached = is_cached
-        self._is_declared = caller.is_declared(call)
-        self._method = call.method
+        self._is_declared = caller.is_declared(call)  # The user has said that it needs no earlier rows.
+        self._method = call.method  # It is the dataset's method, such as "map".
+        # A call may have several results.
         self._gives_many = call.method in ("flat_map", "map_batches", "map_tables")
-        self._index = caller.index_of(call)
-        self._calls = 0
+        self._index = caller.index_of(call)  # So many of the user's functions come before it in its step.
+        self._calls = 0  # It has begun so many in this attempt.
         if self._index not in _paces:
             _paces[self._index] = _Pace()
             step_end.callback(_paces.pop, self._index)
-        self._pace = _paces[self._index]
+        self._pace = _paces[self._index]  # It lasts as long as the step.
+        # Snapshots may still cost this much.
         self._allowance_s = ALLOWANCE_S / (1 + 3 * self._pace.quick_tasks)
         if self._is_declared:
             caller.limit_each_call()
@@ -339,7 +348,7 @@ class CallTimeout(Exception):
 
 
 def timed_results(limit_s: float, place: str, results: Iterable[Any]) -> Iterable[Any]:
-    """Return the results of one call of the function at this place, which may take so long to give them."""
+    """Return the results of one call of the function at this place; all together may take `limit_s`."""
     return results if type(results) is list else _timed(limit_s, place, results)
 
 

@@ -1,19 +1,19 @@
 """Keeps a function's calls within the user's `per_minute=`.
 
 Each call asks its function's `RateLimiter` before it starts. That never sleeps, so it serves a slot as well
-as threads and coroutines. It says how long to wait, and the caller then asks again.
+as threads and coroutines. It says how long to wait, and the call then asks again.
 
 Why a job keeps its rate
 ------------------------
-1. *On one machine, starts are spaced for the job's whole rate.* Its processes take turns through a file. That
-   is all that a job on one machine needs, so there a single attempt can use the whole rate.
-2. *On several machines, each attempt also keeps to its share* (`mapreduce.concurrency`). A share is rounded
+1. *On one machine, starts are spaced for the job's whole rate.* Its processes share a file with the next
+   start. That is all that a job on one machine needs, so there a single attempt can use the whole rate.
+2. *On several machines, each attempt also keeps to its *share** (`mapreduce.concurrency`). A share is rounded
    down, since three shares of 3 1/3 could start twelve calls in one minute.
-3. *A share changes hands without a burst.* Its last holder may have just started a call, so an attempt
+3. *A share passes on without a burst.* The attempt that had it may have just started a call, so an attempt
    begins with a whole interval. So does a job, since an action such as `take` runs several in a row.
 4. *Idle time earns nothing*, beyond `CATCH_UP_S`, which is far less than `MARGIN` adds to a minute.
 
-Shell: only `limiter_of`, `spaced` and the file of turns. For a limiter, time is an argument.
+Shell: only `limiter_of`, `spaced` and the file of starts. For a limiter, time is an argument.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ __all__ = ["RateLimiter", "interval_s", "limiter_of", "spaced"]
 
 # The service counts arrivals, which lie less evenly than starts.
 MARGIN = 1.03
-# A caller wakes a little late. The next start makes up for so much, or high rates would be out of reach.
+# A sleeping thread wakes a little late. The next start makes up for so much, or high rates would be out of
+# reach.
 CATCH_UP_S = 0.01
 
 _NEXT_START = struct.Struct("d")
@@ -67,9 +68,9 @@ class RateLimiter:
     def __init__(self, share_s: float = 0.0, job_s: float = 0.0, starts_path: str = "") -> None:
         self._share_s = share_s
         self._job_s = job_s
-        self._starts_path = starts_path
-        self._start_at = -inf
-        self._lock = threading.Lock()
+        self._starts_path = starts_path  # This file holds the time of the machine's next start.
+        self._start_at = -inf  # Its own next call may start at this time.
+        self._lock = threading.Lock()  # It guards `_start_at`.
 
     def take_over(self, now: float) -> None:
         """An attempt begins, with a share that another process may have used until now."""

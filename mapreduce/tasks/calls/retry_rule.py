@@ -1,4 +1,4 @@
-"""Decides what becomes of a call that has raised an error. The first row of the table that applies holds.
+"""Decides what becomes of a call that has raised an error. The first line of the table that applies holds.
 
 =================================================================  ============  =======================
 the call has failed, and                                           then          after

@@ -1,16 +1,16 @@
 """Remembers what a row holds, since a call may change it and then fail, or give the same object again.
 
-A snapshot notes the contents of each *part* of the row that can change:
+A *snapshot* notes the contents of each object in the row that can change:
 
 ===================================================  ====================  ================================
-a part is                                            it is restored        a copy of the row has
+an object is                                         it is restored        a copy of the row has
 ===================================================  ====================  ================================
-text, a number, a date, a function or the like       needs nothing         the part itself
+text, a number, a date, a function or the like       needs nothing         the same object
 a list, dict, set, deque or NumPy array              in place              a copy
 a dataclass, or another object that is only its      in place              a copy
 attributes
 anything else that can be pickled, as a data frame   only if unchanged     a copy, from its pickle
-anything else, as an open file or a generator        never                 the part itself
+anything else, as an open file or a generator        never                 the same object
 ===================================================  ====================  ================================
 
 Restoring in place keeps what rows share. An object that compares by identity, such as a sentinel, is copied
@@ -44,8 +44,8 @@ from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
 
 __all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
 
-MAX_DEPTH = 50  # a part below it is pickled
-MAX_GRAPH_OBJECTS = 256  # of a row in which a part refers back to one that holds it
+MAX_DEPTH = 50  # an object below it is pickled
+MAX_GRAPH_OBJECTS = 256  # of a row in which an object refers back to one that holds it
 
 _UNCHANGING = (*SCALARS, complex, range, frozenset, type, Enum, FunctionType, BuiltinFunctionType, ModuleType)
 # By name, so that none of these modules is imported.
@@ -89,7 +89,8 @@ _USUAL: dict[type, _Layout] = {
     list: _Layout(list),
     tuple: _Layout(tuple),
 }
-# An object, its layout, a shallow copy or a pickle, and its *fields*: the slots' values, and then `__dict__`.
+# An object, its layout, a shallow copy or a pickle, and its fields: the values of `__slots__`, then
+# `__dict__`.
 _Noted = tuple[Any, _Layout, Any, Sequence[Any]]
 
 
@@ -97,8 +98,10 @@ class RowSnapshot:
     """What a row holds now.
 
     Attributes:
-        is_complete: Each of its parts can be restored or copied.
-        has_unique_objects: A copy depends on when it is made.
+        is_complete: Each object in it can be restored or copied.
+        has_unique_objects: Some object is copied only if it has changed, so a copy depends on when it is
+            made.
+        row: It is the row itself, which may have changed since.
     """
 
     __slots__ = ("_changing", "_has_cycle", "_noted", "has_unique_objects", "is_complete", "row")
@@ -107,8 +110,8 @@ class RowSnapshot:
         self.row = row
         self.is_complete = True
         self.has_unique_objects = False
-        self._noted: dict[int, _Noted] = {}
-        self._has_cycle = False
+        self._noted: dict[int, _Noted] = {}  # It has the row's mutable objects, by their ids.
+        self._has_cycle = False  # An object refers back to one that holds it.
         if type(row) in SCALARS:
             return
         pickled: list[_Noted] = []
@@ -123,11 +126,11 @@ class RowSnapshot:
 
     @property
     def size(self) -> int:
-        """The number of its parts."""
+        """The number of its mutable objects."""
         return len(self._noted)
 
     def changed_ids(self) -> list[int]:
-        """Return the ids of the parts that hold something else by now."""
+        """Return the ids of the objects that hold something else by now."""
         return [key for key, noted in self._noted.items() if not _is_as_before(noted)]
 
     def restore(self) -> bool:
@@ -140,14 +143,14 @@ class RowSnapshot:
         return self.row if self.restore() or not self.is_complete else self.copy()
 
     def copy(self, changing: Container[int] = ()) -> Any:
-        """Return the row as it was. The parts with these ids count as changed, since they will be."""
+        """Return the row as it was. The objects with these ids count as changed, since they will be."""
         self._changing = changing
         return self._copy_of(self.row, {})
 
     def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Noted]) -> None:
-        """Note a value within the parts with these ids. One that needs a pickle is left to the caller.
+        """Note a value within the objects with these ids. One that needs a pickle goes to `pickled`.
 
-        This runs for each part of each row, so the usual ones make few calls.
+        This runs for each object in each row, so the usual ones make few calls.
         """
         kind = type(value)
         if id(value) in self._noted:
@@ -333,7 +336,7 @@ def _slot(value: object, name: str) -> object:
 
 
 def _inner(noted: _Noted) -> Any:
-    """Return the values that a part held."""
+    """Return the values that an object held."""
     _, layout, content, fields = noted
     values = content.values() if layout.base in _DICTS else content if layout.base in _SEQUENCES else ()
     return [*values, *fields] if fields else values

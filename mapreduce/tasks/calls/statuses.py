@@ -1,6 +1,6 @@
-"""Reads what a service has answered from its client's error, and says how long to wait.
+"""Reads what a service has answered from an HTTP client's error, and says how long to wait.
 
-A *refusal* is an answer that asks for a wait. Within the bounds below the wait is *free*: it uses no attempt.
+A *refusal* is an answer that asks for a wait. Within the bounds below that is a *free wait*: it uses no try.
 
 ======================================  =========================================================
 the status is                           the row
@@ -10,7 +10,7 @@ the status is                           the row
 any other from 400 to 499               is *lasting*, unless its meaning is that it may pass
 ======================================  =========================================================
 
-Clients keep the status in their error or in its response. Users and libraries wrap that error in others.
+HTTP clients keep the status in their error or in its response. Users and libraries wrap that error in others.
 """
 
 from __future__ import annotations
@@ -64,7 +64,12 @@ class Answer(NamedTuple):
 
 @dataclass(slots=True)
 class Waits:
-    """How long one call has waited for free: as its service has asked, and without such a header."""
+    """How long one call has waited for free: as its service has asked, and without such a header.
+
+    Attributes:
+        asked_s: It has waited this long because of `Retry-After`.
+        guessed_s: It has waited this long after refusals without that header.
+    """
 
     asked_s: float = 0.0
     guessed_s: float = 0.0

@@ -1,6 +1,6 @@
 """Counts the tries of an attempt's calls.
 
-Shell: sets `task.attempt`, and marks the call for the parent process.
+Shell: sets `task.attempt`, and writes the mark.
 """
 
 from __future__ import annotations
@@ -31,6 +31,8 @@ class Tried:
         number: The engine knows it by this number. On a tape, it is that of its first row.
         ended: See `Failure`.
         answer: Its service has answered this to its latest try.
+        failures: So many of its tries have failed.
+        waits: It has had these free waits.
     """
 
     number: int
@@ -72,10 +74,10 @@ class Tries:
         self.told: FailedCall | None = None
         self.earlier = {call.row: call for call in earlier}
         self.marks_all = 0 < most <= attempt
-        self._mark = mark
+        self._mark = mark  # It tells the parent how often the running call has failed.
         self._position = position
-        self._row_place = row_place
-        self._tried = Tried(-1)
+        self._row_place = row_place  # It is the cheaper form of `_position`.
+        self._tried = Tried(-1)  # It belongs to the call that has failed last.
 
     def begin(self, number: int) -> UsedUp | None:
         """A call begins with this row. Return what stands for the row, if the engine has given it up."""

@@ -3,7 +3,7 @@
 Theory of operation
 -------------------
 The *window* lies beneath the tape. It reads rows ahead of the tape, and starts their calls (`call_runners`).
-The tape still passes one row at a time, in order. When a row has its *turn*, the function's stage takes its
+The tape still passes one row at a time, in order. When a row has its *turn*, the function's `Stage` takes its
 results from the window, and waits for them if need be. Only the attempt's own thread changes the window.
 
 =======  ==========================================================  =======
@@ -13,7 +13,7 @@ READ     all its rows have stored results                            DONE
 READ     another call is computing one of its rows for the cache     SHARING
 READ     otherwise                                                   READY
 SHARING  that call is over                                           READ
-READY    the rate limiter lets it start (`rate_limits`)                      RUNNING
+READY    the rate limiter lets it start (`rate_limits`)              RUNNING
 RUNNING  it returns; its results go to the cache at once             DONE
 RUNNING  it raises, or is cancelled at the time limit                PAUSING
 RUNNING  likewise, but it has no try left, or `skip:N` takes errors  FAILED
@@ -22,9 +22,9 @@ DOUBTED  it needs no witness, or has one                             READY
 DOUBTED  no call is left that could be one                           FAILED
 =======  ==========================================================  =======
 
-A READY, RUNNING, PAUSING or DOUBTED call holds one of `in_flight` *places*. So an outage fails only so many
-rows. At its turn, a FAILED call goes to its fallback, or raises its error. If two rows are refused with no
-success between, no call starts until that wait is over.
+A READY, RUNNING, PAUSING or DOUBTED call is *in flight*, and at most `in_flight` are. So an outage fails only
+so many rows. At its turn, a FAILED call goes to its fallback, or raises its error. If two rows are refused
+with no success between, no call starts until that wait is over.
 
 Some tries are due for a new process (`retry_rule`), since the old one may hold a dead connection. Here that
 would lose the results behind the row. So such a try stays if it has a *witness*: a call that has begun after
@@ -35,11 +35,13 @@ retried, unless it has a fallback.
 Why it is safe
 --------------
 1. *Nothing shows before its turn.* A try gets a copy of its rows (`row_snapshots`), and has its own counters
-   and listed records. Those of the last try join the task's at its turn. An error of the reader waits for its
-   turn too, and the reader's position is set back to the row whose turn it is. So a tape is that of a slot.
+   and reports of skipped records. Those of the last try join the task's at its turn. An error of the reader
+   waits for its turn too, and the reader's *cursor* is set back to the row whose turn it is. So the tape is
+   the same as with one call at a time.
 2. *A save holds only calls that have had their turn*, like any other.
 3. *No row runs here and elsewhere.* Before an attempt gives up its rest, it reads no further, and all calls
-   have their turn. That leaves places idle, so it gives up rows only if many are left (`window_pace`).
+   have their turn: the window is *drained*. Fewer calls run meanwhile, so it gives up rows only if many are
+   left (`window_pace`).
 4. *The limit holds.* At most `in_flight` tries run. An attempt that ends waits for them; a thread that does
    not return ends the process.
 5. *A row is blamed for good only by a try that ran alone.* After a crash, the mark names the oldest running
@@ -88,17 +90,18 @@ if TYPE_CHECKING:
 
 __all__ = ["Window"]
 
-# So many calls may wait for each place. A call of 0.5 s can fail twice and pause without stopping the others.
+# So many times `in_flight` calls may wait for their turn. A call of 0.5 s can fail twice and pause without
+# stopping the others.
 READ_AHEAD_TIMES = 32
 # With a cache most rows may need no call, and those that wait are not lost in a crash.
 CACHED_READ_AHEAD_TIMES = 256
 CALL_BYTES = 1 << 10  # beside its rows and results
-# Their rows and results may weigh this share of the memory limit, or so much without one.
+# Their rows and results may weigh this fraction of the memory limit, or so much without one.
 MEMORY_FRACTION = 0.125
 UNLIMITED_BYTES = 256 << 20
 # An attempt that ends early waits so long for its running calls.
 LAST_CALLS_S = 5.0
-# A cancelled call may take this share of the time limit to end. After that its worker is replaced.
+# A cancelled call may take this fraction of the time limit to end. After that its worker is replaced.
 CANCELLING_FRACTION = 0.5
 
 
@@ -119,12 +122,20 @@ class _Call:
 
     Attributes:
         number: Its first row has this number on the tape.
-        read: These are the rows that were read, and `cursors` has the reader's position at each.
-        rows: The function's stage gets these.
+        read: These are the rows that were read.
+        rows: The function's `Stage` gets these.
         snapshot: It is that of the rows which the function gets.
         witness_from: Its next try needs a witness that has begun after this time; None if it needs none.
         last: It is its latest try.
         decision: It follows from its latest `error`, unless that allows no other try in this process.
+        tried: It counts its failures and free waits.
+        cursors: They have the reader's state at each row of `read`.
+        state: See the module's table.
+        path: It is its `task.input_path`, and what answers for that if it is None.
+        lookup: It has the cache's keys and stored results for its rows, if there is a cache.
+        weight_bytes: Its rows and results count so much against the window's memory.
+        first_failed_at: Its first try has failed at this time.
+        error: Its latest try has raised this, unless it has been retried since.
     """
 
     number: int
@@ -153,6 +164,8 @@ class Window:
     Attributes:
         is_idle: No try is running, and the attempt waits for a pause or the rate limiter. Any thread may ask.
         finished_ahead: The calls of so many rows have returned, and were dropped before their turn.
+        calls: It groups rows into calls, and makes the work of each try.
+        pace: It says whether dividing would save time.
     """
 
     def __init__(self, calls: StageCalls, caller: Caller, limit: int | None = None) -> None:
@@ -160,48 +173,64 @@ class Window:
         self.is_idle = False
         self.finished_ahead = 0
         self.pace = WindowPace(calls.call.in_flight)
-        self._caller = caller
+        self._caller = caller  # It decides about each failure.
         self._limit = limit
+        # So many of the user's functions come before it in its step.
         self._index = caller.index_of(calls.call)
-        self._most_in_flight = calls.call.in_flight
-        self._is_async = calls.call.overlap == "async"
+        self._most_in_flight = calls.call.in_flight  # It is this attempt's limit of calls in flight.
+        self._is_async = calls.call.overlap == "async"  # The tries run on the event loop, and not in threads.
+        # It is None unless the user has given one.
         self._fallback = Fallback(calls.call, caller) if calls.call.fallback else None
+        # `skip:N` drops a row at its first error.
         self._skips_errors = calls.is_lenient and self._fallback is None
+        # A failed call may be repeated here.
         self._repeats = caller.run is not None or caller.is_declared(calls.call)
-        self._limiter = limiter_of(calls.call, monotonic())
-        self._closed_until = -inf
-        self._refused: _Call | None = None  # the latest, unless a call has succeeded since
+        self._limiter = limiter_of(calls.call, monotonic())  # It keeps the starts within `per_minute=`.
+        self._closed_until = -inf  # After two refusals, no call starts before this time.
+        self._refused: _Call | None = None  # It is the latest refused call, unless one has succeeded since.
+        # Further rows and results may weigh so much.
         self._room_bytes = int(MEMORY_FRACTION * memory_limit_bytes()) or UNLIMITED_BYTES
-        self._input = task._input
-        self._cache = calls.stage.open_cache()  # so it is closed after the window
+        self._input = task._input  # It is the attempt's reader, whose cursor the window moves.
+        # It is the function's cache, or None. It is opened now, so that it is closed after the window.
+        self._cache = calls.stage.open_cache()
+        # So many calls may wait for their turn.
         self._most_calls = self._most_in_flight * (
             READ_AHEAD_TIMES if self._cache is None else CACHED_READ_AHEAD_TIMES
         )
-        self._rows: Iterator[Any] | None = None  # None once they have ended
-        self._read_error: Exception | None = None
-        self._reader_cursor: Any = None
-        self._next_number = 0
-        self._waiting: deque[_Call] = deque()  # for their turn
-        self._turn: _Call | None = None  # it has not been taken yet
-        self._suspects = frozenset(caller.tries.earlier if caller.run else ())  # they have ended attempts
-        self._blamed: float = -inf  # the latest of them
-        self._in_flight = 0  # places
-        self._order = count()
-        self._ready: list[tuple[int, int, _Call]] = []
-        self._running: dict[Try, _Call] = {}  # the oldest first
-        self._cancelled: set[Try] = set()
+        self._rows: Iterator[Any] | None = None  # These rows are still to be read; None once they have ended.
+        self._read_error: Exception | None = None  # The reader has raised it. It waits for its turn.
+        self._reader_cursor: Any = None  # The reader goes on from there.
+        self._next_number = 0  # The next row to be read has this number.
+        self._waiting: deque[_Call] = deque()  # These calls wait for their turn, in order.
+        self._turn: _Call | None = None  # This call has its turn, and has not been taken yet.
+        # The calls with these numbers have ended earlier attempts.
+        self._suspects = frozenset(caller.tries.earlier if caller.run else ())
+        self._blamed: float = -inf  # It is the latest of them that has had its turn.
+        self._in_flight = 0  # So many calls are READY, RUNNING, PAUSING or DOUBTED.
+        self._order = count()  # It breaks ties in the two heaps.
+        self._ready: list[tuple[int, int, _Call]] = []  # It is a heap of the READY calls, by their numbers.
+        self._running: dict[Try, _Call] = {}  # It has the RUNNING calls by their tries, the oldest first.
+        self._cancelled: set[Try] = set()  # These running tries have passed the time limit.
+        # It is a heap of the PAUSING calls, by the pause's end.
         self._pausing: list[tuple[float, int, _Call]] = []
-        self._doubted: list[_Call] = []
-        self._sharing: dict[bytes, list[_Call]] = {}  # by each key that a call is computing
-        self._ended: SimpleQueue[Try] = SimpleQueue()
-        self._good_from = self._good_until = -inf  # the latest start and the latest end of a success
+        self._doubted: list[_Call] = []  # These calls wait for a witness.
+        # It has the SHARING calls, by each key of the cache that another call is computing.
+        self._sharing: dict[bytes, list[_Call]] = {}
+        self._ended: SimpleQueue[Try] = SimpleQueue()  # The runners put finished tries here.
+        # They are the latest start and the latest end of a success.
+        self._good_from = self._good_until = -inf
+        # `_owes_witness`: one more call may be read, although the window is full.
+        # `_is_draining`: no more are read until all have had their turn.
+        # `_is_doomed`: a failed call will end the attempt at its turn.
+        # `_is_dropping`: the calls are being abandoned, so none is retried.
+        # `_is_over`: the remaining rows bypass the window.
         self._owes_witness = self._is_draining = self._is_doomed = self._is_dropping = self._is_over = False
         if self._repeats:
             caller.limit_each_call()
         task._at_end.enter_context(own_contexts())
         task._at_end.push(self._close)
 
-    # -- what the tape and the stage see -----------------------------------------------------------------
+    # -- what the tape and the chain see -----------------------------------------------------------------
 
     def ahead(self, rows: Iterator[Any], number: int | None = None) -> Iterator[Any]:
         """Yield rows, of which the first has this number on a tape. Later calls start while `take` waits."""
@@ -216,7 +245,7 @@ class Window:
             for row, cursor in zip(call.read, call.cursors, strict=True):
                 self._input.return_to(cursor)
                 yield row
-            if self._turn is call and self.calls.takes_batches:  # the stage seeks more rows for a last batch
+            if self._turn is call and self.calls.takes_batches:  # the chain seeks more rows for a last batch
                 break
             self._room_bytes += call.weight_bytes
         self._input.return_to(self._reader_cursor)
@@ -302,7 +331,7 @@ class Window:
         return self.calls.stage.fallen_back(self._fallback, call.rows, given_up)
 
     def _wait_for(self, call: _Call) -> None:
-        """Even if the call is over, the others get one round."""
+        """Even if the call is over, the others are served once."""
         wait_s = 0.0
         while True:
             self._collect(wait_s)

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 __all__ = ["WindowPace"]
 
-ROUNDS = 4  # of calls in all places, which count as recent
+ROUNDS = 4  # so many times `in_flight` calls count as recent
 LEAST_CALLS = 64  # so that the rare slow ones are among them
 
 
@@ -18,10 +18,11 @@ class _Returned(NamedTuple):
 
 
 class WindowPace:
-    """Follows the recent calls of a window with so many places. Stored results are no calls."""
+    """Follows the recent calls of a window with so many in flight. Stored results are no calls."""
 
     def __init__(self, in_flight: int) -> None:
-        self._in_flight = in_flight
+        self._in_flight = in_flight  # The window has at most so many calls at once.
+        # These calls have succeeded last.
         self._recent: deque[_Returned] = deque(maxlen=max(LEAST_CALLS, ROUNDS * in_flight))
 
     def returned(self, began_at: float, now: float, rows: int) -> None:
@@ -30,7 +31,7 @@ class WindowPace:
 
     @property
     def row_s(self) -> float:
-        """How long the window has lately taken for a row, with all its waits; 0 before the first round."""
+        """How long the window has lately taken for a row, with all its waits; 0 before `in_flight` calls."""
         if len(self._recent) < self._in_flight:
             return 0.0
         first, last = self._recent[0], self._recent[-1]
@@ -39,7 +40,8 @@ class WindowPace:
     def saved_s(self, rows: float, oldest_s: float) -> float:
         """Return how much sooner so many rows end if one more share takes half of them.
 
-        First the window must drain. Its places then idle from the end of a usual call to that of the slowest.
+        First the window must drain. Its threads then idle from the end of a usual call to that of the
+        slowest.
 
         Args:
             oldest_s: The oldest running call has taken this long so far.

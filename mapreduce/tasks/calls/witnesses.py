@@ -5,10 +5,10 @@ needs a *witness*: a call of another row, begun on this machine after the row's 
 succeeded. Like the last try, it is the first such call of a new process, so it has had to load the model.
 It has called the function in which the row has failed, since a filter or a cache may answer without that.
 
-Each process leaves word of its first success, so the one that replaces a crashed one is often a witness by
+Each process records its first success in a file, so the one that replaces a crashed one is often a witness by
 itself. Otherwise an attempt is spent on a *trial*. It tries these rows, until one succeeds:
 
-1. a good row that any task has left on this machine;
+1. a row that has succeeded in any task on this machine;
 2. the other rows of its own task, from `FailedCall.witness_row` on.
 
 A trial drops its results and ends its attempt, so it cannot show in an output.
@@ -52,7 +52,12 @@ class TrialOver(Exception):
 
 
 class _Successes:
-    """The functions that this process's good rows have come to. `instance_of` keeps it for one step."""
+    """The functions that this process's good rows have come to. `instance_of` keeps it for one step.
+
+    Attributes:
+        reached: Rows have come to the functions with these indexes, or to their caches.
+        called: These functions were really called, and have succeeded.
+    """
 
     def __init__(self) -> None:
         self.reached: set[int] = set()
@@ -67,13 +72,14 @@ class Witnesses:
 
     Args:
         stage_path: See `CallSetup`.
-        users: The user's functions are known by their places in this list.
+        users: The user's functions are known by their indexes in this list.
         multiple: A call takes so many rows.
-        is_chain: They are a dataset's, whose stages call `reaching`. Any other mapper gets every row.
+        is_chain: They are a dataset's, whose `Chain` calls `reaching`. Any other mapper gets every row.
         outside: It encloses what is no work of the function's.
 
     Attributes:
         repeated: A trial calls this function, even for a row with a stored result.
+        called: The running call has called the functions with these indexes.
     """
 
     def __init__(
@@ -89,13 +95,14 @@ class Witnesses:
         self.repeated: Any = None
         self.users = users
         self._stage_path = stage_path
+        # It has each function's index, by its id.
         self._numbers = {id(function): number for number, function in enumerate(users)}
-        self._mark = mark
+        self._mark = mark  # It tells the parent to which function the row has come.
         self._outside = outside
         self._multiple = multiple
-        self._always = () if is_chain else (0,)
-        self._earlier: _Successes = instance_of(_Successes)
-        self._reached: set[int] = set()  # by the running call
+        self._always = () if is_chain else (0,)  # Every row comes to these functions.
+        self._earlier: _Successes = instance_of(_Successes)  # This process has recorded them already.
+        self._reached: set[int] = set()  # The running call has come to these functions, or to their caches.
         self.called: set[int] = set()
 
     def reaching(self, function: object, rows: Iterator[Any], *, is_called: bool) -> Iterator[Any]:
@@ -110,7 +117,7 @@ class Witnesses:
             yield row
 
     def watching(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
-        """Stand for `transform`, and leave word of this process's first successes."""
+        """Stand for `transform`, and record this process's first successes."""
         functions = len(self._numbers)
         while len(self._earlier.called) < functions:
             for row in rows:
@@ -187,11 +194,11 @@ class RowTrial:
 
     def __init__(self, call: FailedCall, witnesses: Witnesses, mark: CallMark) -> None:
         self.report = call._replace(trial=Trial.NO_WITNESS if call.row else Trial.NO_OTHER_ROW)
-        self._call = call
-        self._witnesses = witnesses
-        self._mark = mark
-        self._has_begun = False
-        self._next_number = 0
+        self._call = call  # It has crashed or hung, and waits for its last try.
+        self._witnesses = witnesses  # It makes the calls, and records a success.
+        self._mark = mark  # It tells the parent what a crash would mean now.
+        self._has_begun = False  # The good row of another task has been tried, if there was one.
+        self._next_number = 0  # The task's next row has this number.
 
     def take(self, transform: Transform, rows: Iterable[Any]) -> None:
         """Try the task's next rows. Raise `TrialOver` once one is a witness."""

@@ -2,13 +2,13 @@
 
 Theory of operation
 -------------------
-A task passes numbered *rows* to one *function*: a mapper, a reducer, or a dataset's functions taken as one.
+A task passes numbered *rows* to one function: a mapper, a reducer, or a dataset's functions taken as one.
 Only those calls are divided. Reading, combining and writing stay in the task.
 
 1. An attempt notes its function's results on a *tape*. It soon gives that up if the function is quick,
    unless it has a cache: the missing rows may come last.
-2. A slow one offers its rest. If slots are idle, the engine asks for it. The attempt then ends at a row, and
-   adds the remaining rows to the tape, which is its only output.
+2. A slow one offers its *rest*, the rows that it has not begun. If slots are idle, the engine asks for it.
+   The attempt then ends at a row, and adds the remaining rows to the tape, which is its only output.
 3. Each idle slot runs a *fragment*: a range of those rows. Its output is a tape too. It ends early on
    request, and what it leaves goes to further fragments.
 4. Once the tapes cover the rows, the task has another attempt. It reads its input as usual, and takes the
@@ -30,7 +30,7 @@ fragments for both engines.
 
 Failures
 --------
-An attempt *saves* about once a minute: it hands in a copy of its latest results as a tape, and goes on
+An attempt makes a *save* about once a minute: it hands in a copy of its latest results as a tape, and goes on
 (`saving`). If it ends well, its saves were never read. Otherwise the next attempt begins behind them.
 
 A call that raises is mostly repeated where it is (`mapreduce.tasks.calls`). One that crashes or hangs ends
@@ -43,7 +43,7 @@ Why it is safe
 2. *A tape holds what the calls would do there*: their results, counts and skipped records. That needs a
    function without state (`task_functions`, `purity`), and tapes that begin where batches do.
 3. *Each row counts once.* An attempt replays only tapes that follow each other without a gap, from row 0.
-   So a backup's tape, or one that is reported twice, is never used beside its twin.
+   So a backup's tape, or one that is reported twice, is never used beside another of the same rows.
 4. *Each row is passed once.* Fragments do not overlap, and replaying calls nothing.
 5. *A fault costs only time.* A ring copies a tape before it commits it, and repairs it like any output. If
    all copies are lost, its rows run again. Tapes are dropped when their task's input is made anew,
@@ -60,6 +60,6 @@ Why it is safe
    no mark to read.
 
 The model is the dynamic work rebalancing of Google's Dataflow. That divides the input; we divide the calls,
-which also works for a compressed file, behind a shuffle, and before a combiner. The marks follow "Skipping
+which also works for a compressed file, behind a shuffle, and before a combiner. The mark follows "Skipping
 Bad Records" in the MapReduce paper (Dean and Ghemawat, 2004).
 """

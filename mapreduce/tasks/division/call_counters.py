@@ -23,8 +23,8 @@ class CallCounters:
     """Follows the counters of one attempt.
 
     Attributes:
-        seen: They are all counters, and the others' share of them, when the function last paused. Neither
-            dict changes later, so this also serves as a snapshot.
+        seen: They are all counters, and what other code has added to them, when the function last paused.
+            Neither dict changes later, so this can also be kept for `take_back`.
     """
 
     def __init__(self) -> None:

@@ -74,9 +74,13 @@ class Divider(TapedRun):
     Args:
         tapes: Earlier attempts and fragments have left them.
         allowance_s: A quick function may lose this much time to the tape.
-        declared_fraction: One with `divisible=True` may also lose this share of `DECLARED_ALLOWANCE_S`.
+        declared_fraction: One with `divisible=True` may also lose this fraction of `DECLARED_ALLOWANCE_S`.
         setup_s: The step's `setup` takes this long in each further process.
-        may_fork: The function is a reducer, which forks can share once its rows are `PASSED`.
+        may_fork: The function is a reducer, which can run in forks once its rows are `PASSED`.
+
+    Attributes:
+        replay: It gives the results of the earlier tapes.
+        handling: See the module's table.
     """
 
     def __init__(
@@ -92,6 +96,7 @@ class Divider(TapedRun):
     ) -> None:
         function = setup.function
         self.replay = Replay(tapes, function.calls.multiple, setup.caller.renew_limit)
+        # It says why the task must stay whole, or is "".
         self._why_whole = self.replay.summaries[-1].why_whole if tapes else ""
         if not attempt.has_input_of(self.replay.summaries):
             tapes = ()
@@ -118,21 +123,24 @@ class Divider(TapedRun):
                 declared_fraction * DECLARED_ALLOWANCE_S if function.is_declared else 0.0
             )
         self.handling = Handling.REPLAYED
-        self._earlier_bytes = sum(one.size_bytes for one in tapes)
+        self._earlier_bytes = sum(one.size_bytes for one in tapes)  # The earlier tapes have this size.
         self._setup_s = setup_s
         self._may_fork = may_fork
+        # So it divides without being asked.
         self._keeps_failing = has_failed and task.attempt >= DIVIDES_AT_ATTEMPT
-        self._check_every_s = self.taping.pace.check_every_s
+        self._check_every_s = self.taping.pace.check_every_s  # It is the usual time between two checks.
         if self._keeps_failing:  # its second row may be its last
             self.taping.pace.check_every_s = 0.0
+        # It has begun then, on a clock that stops while the thread waits for a core.
         self._began_at = self.taping.pace.stalls.without_waits(monotonic())
-        self._late_at = inf
-        self._has_offered = False
-        self._put_off: RestRequest | None = None  # until the window is drained
+        self._late_at = inf  # By the most hopeful estimate so far, it should end at this time.
+        self._has_offered = False  # The engine knows that it would divide.
+        self._put_off: RestRequest | None = None  # This request waits until the window is drained.
+        # The function needs no check for state, or has passed it.
         self._is_trusted = purity is None or bool(self.replay.stop)
-        self._digested_at = -1
-        self._store: RowStore | None = None
-        self._input_fraction: float | None = None  # where the reading has ended early
+        self._digested_at = -1  # The digest of the function's state was taken before this row.
+        self._store: RowStore | None = None  # It adds the rest to the tape, once the attempt divides.
+        self._input_fraction: float | None = None  # The reading has ended early, after so much of the input.
         if self._why_whole:
             self.taping.give_up()
         self.mark_rules()

@@ -1,6 +1,6 @@
 """Overrules when tasks divide: at random rows for tests, and at once or never for `ringreduce chaos`.
 
-Force replaces only the judgment that dividing pays. A function that may not be divided stays whole.
+Forcing replaces only the judgment that dividing pays. A function that may not be divided stays whole.
 A forced function counts as slow, and its failed calls do not pause.
 
 Shell: reads the environment.
@@ -33,8 +33,8 @@ class Forcing:
     """
 
     def __init__(self, draw: int, start: int) -> None:
-        self._draw = draw
-        self._start = start
+        self._draw = draw  # This random number decides where it ends and saves.
+        self._start = start  # The attempt begins at this row.
         self.rest_stop = 2 * start + REST_ROWS
 
     def ends_after(self, rows: int, length: int = 8) -> bool:
@@ -42,7 +42,7 @@ class Forcing:
         return rows > self._draw % (2 * length)
 
     def saves_at(self, row: int) -> bool:
-        """Return whether to save before this row. `ringreduce chaos`, whose draw is 0, forces no saves."""
+        """Return whether to save before this row. `ringreduce chaos`, whose `draw` is 0, forces no saves."""
         return self._draw > 0 and crc32(b"%d" % row, self._draw) % (row - self._start + 3) == 0
 
 
@@ -57,7 +57,7 @@ def is_kept_whole() -> bool:
 
 
 def forcing(task: int, start: int) -> Forcing | None:
-    """Return the draw of an attempt that begins at this row; None in ordinary runs."""
+    """Return the forcing of an attempt that begins at this row; None in ordinary runs."""
     if _Process.imposed is Imposed.DIVIDE:
         return Forcing(0, start)
     seed = os.environ.get(FORCE_VARIABLE)

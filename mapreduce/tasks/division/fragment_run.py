@@ -49,6 +49,7 @@ class FragmentRun(TapedRun):
 
     Attributes:
         place: It says where the function's row comes from.
+        fragment: It names the rows to pass, and how long that may take.
     """
 
     def __init__(
@@ -69,12 +70,12 @@ class FragmentRun(TapedRun):
         self.place = ""
         self.taping.check = self._check_result
         self._check = check
-        self._checks = 0
-        self._is_ending = False
+        self._checks = 0  # So many results have gone to `check`.
+        self._is_ending = False  # It ends early, as soon as the window is drained.
         self._enter_file = enter_file
         self._watchers = watchers
-        self._input_path: str | None = None
-        self._tasks_state = b""
+        self._input_path: str | None = None  # The latest row comes from this file.
+        self._tasks_state = b""  # It is the digest of the function's state in the task's own attempt.
 
     def run(self, transform: Transform, source: TapeReader) -> tuple[TapeExtent, Summary]:
         """Pass the fragment's rows, or the first of them, and describe the tape."""

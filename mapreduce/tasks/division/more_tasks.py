@@ -21,7 +21,7 @@ def more_map_tasks(step: Step, split: Split) -> str:
         return REPARTITION
     if step.after:
         return f"give the step before it more tasks: if that has a reducer, {more_reduce_tasks(step.mapper)}"
-    reader = type(step.reader).__name__  # the watch's thread must not import their modules
+    reader = type(step.reader).__name__  # the thread that watches the attempt must not import their modules
     if reader == "Records":
         return "pass split_bytes=1"
     if split.end < 0 and not split.files:

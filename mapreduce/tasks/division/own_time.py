@@ -1,13 +1,13 @@
 """Tells a function's own time from the time that a busy machine has taken from it.
 
-The clock is read whenever the function is entered or left. A *stall* is a stretch between two readings that
+The clock is read whenever the function is entered or left. A *stall* is an interval between two readings that
 takes a millisecond or more. On a busy machine a single one outweighs thousands of quick calls. So:
 
 1. After a stall, the kernel says how long the thread has waited for a core, and that does not count. Linux
    includes the waits for a CPU quota, but not sleeping, nor waiting for a service or a process.
 2. What remains may still be a wait. macOS and gVisor have no such figure. Linux does not see a host that
    pauses its virtual machine, or a thread that holds the GIL while it waits for a core. Such waits are far
-   apart. So stalls set the pace only if they come close together, or add up to more than the quick stretches
+   apart. So stalls set the pace only if they come close together, or add up to more than the quick intervals
    between them could have suffered. A function with rare slow rows divides later for that, but it keeps its
    tape meanwhile.
 
@@ -24,9 +24,9 @@ __all__ = ["STALL_S", "Stalls"]
 
 # Asking the kernel costs a hundredth of this.
 STALL_S = 0.001
-# Two stalls with no more quick stretches between them are the function's own.
+# Two stalls with no more quick intervals between them are the function's own.
 CLOSE_INTERVALS = 16
-# A quick stretch of a microsecond waits this long on average, if fifty threads share its core.
+# A quick interval of a microsecond waits this long on average, if fifty threads share its core.
 WAIT_PER_INTERVAL_S = 5e-5
 # Chance can add this much to that average: with the kernel's figure, and without.
 CHANCE_S = 0.5
@@ -37,7 +37,7 @@ class Stalls:
     """The stalls of the calling thread, from now on.
 
     Attributes:
-        quick: The caller counts the function's other stretches here, since a method would cost more.
+        quick: `Taping` counts the function's other intervals here, since a method would cost more.
         unproven_s: So much of the function's time has gone by in stalls that may have been waits.
     """
 
@@ -45,9 +45,11 @@ class Stalls:
 
     def __init__(self) -> None:
         self.quick = 0
+        # The thread had waited this long for a core when the kernel was last asked.
         ran_s, self._waited_s = ran_and_waited_s()
+        # A surplus up to this may be chance.
         self._chance_s = CHANCE_S if ran_s or self._waited_s else BLIND_CHANCE_S
-        self._surplus_s = 0.0  # what the stalls have taken beyond the waits that are to be expected
+        self._surplus_s = 0.0  # The stalls have taken this much beyond the waits that are to be expected.
         self.unproven_s = 0.0
 
     def without_waits(self, now: float) -> float:

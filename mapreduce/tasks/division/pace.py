@@ -1,7 +1,7 @@
 """Says how long a function takes for a row, from the times that a `Taping` reports.
 
-The pace is measured between *looks*, which lie `check_every_s` of the function's time apart. At each look the
-taping asks its judge whether to go on.
+The pace is measured between *checks*, which lie `check_every_s` of the function's time apart. At each check
+the `Taping` asks its `Judge` whether to go on.
 
 Shell: its `Stalls` read /proc.
 """
@@ -16,7 +16,7 @@ __all__ = ["CHECK_EVERY_S", "COST_FRACTION", "LONG_CALL_S", "SLOW_ROW_S", "VALUE
 
 # What taping a row or a result costs. It is not measured: one wait for a core would outweigh thousands.
 VALUE_COST_S = 2.5e-6
-# Taping may cost this share of the function's time, beyond its allowance.
+# Taping may cost this fraction of the function's time, beyond its allowance.
 COST_FRACTION = 0.05
 SLOW_ROW_S = 2 * VALUE_COST_S / COST_FRACTION
 LONG_CALL_S = 0.001
@@ -40,7 +40,9 @@ class Pace:
         row_s: The function has lately taken this long for a row.
         is_known: That figure leaves out the first calls, which may have loaded something, and is not
             due to stalls that may have been waits.
-        check_at_s: The next look is due when `function_s` reaches this. 0 asks for one at the next row.
+        check_at_s: The next check is due when `function_s` reaches this. 0 asks for one at the next row.
+        check_every_s: Checks lie this much of the function's time apart.
+        stalls: It takes the waits for a core out of the function's time.
     """
 
     __slots__ = (
@@ -54,9 +56,10 @@ class Pace:
         self.is_known = False
         self.check_every_s = CHECK_EVERY_S
         self.stalls = Stalls()
-        self._start = start
-        self._slow_row_s = 0.0 if is_cached else SLOW_ROW_S  # stored results would hide the calls
-        self._checks: list[_Check] = []  # the last two
+        self._start = start  # The attempt's calls begin at this row.
+        # Slow rows take this long. It is 0 with a cache, since stored results would hide the calls.
+        self._slow_row_s = 0.0 if is_cached else SLOW_ROW_S
+        self._checks: list[_Check] = []  # They are the last two.
 
     def is_slow(self, number: int) -> bool:
         """Whether the calls before this row were slow. A single long one may only have waited for a core."""
@@ -65,7 +68,7 @@ class Pace:
         return rows > 0 and is_sure and self.calls_s >= rows * self._slow_row_s
 
     def check(self, number: int) -> None:
-        """Before this row: measure, unless the last look was too recent, and set the next look."""
+        """Before this row: measure, unless the last check was too recent, and set the next check."""
         if not self._checks or self.function_s >= self._checks[-1].function_s + self.check_every_s:
             self.measure(number)
         self.check_at_s = self._checks[-1].function_s + self.check_every_s

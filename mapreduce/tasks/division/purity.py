@@ -5,14 +5,14 @@ Why a divided function gives the results of a whole one
 1. Its code shows no state (`may_carry_state`), and all that it can reach has a digest (`ranges.state`).
 2. A task divides only if that digest is as before the step's first row in this process, and if its calls
    have had no side effect.
-3. A fragment is speculative. It is stopped *before* it has a side effect or reads a counter, and counts only
+3. A fragment is speculative. It is stopped before it has a side effect or reads a counter, and counts only
    if it leaves the digest unchanged. Otherwise the task itself runs that fragment's rows and all later ones,
    in order. The fragment's process ends, so its state reaches no other attempt.
-4. Processes may differ from the start, as when a module draws a salt. So a fragment also counts only if it
-   has the task's state. If the attempt that then takes over has another state too, it begins at row 0.
+4. Processes may differ from the start, as when a module draws a random salt. So a fragment also counts only
+   if it has the task's state. If the attempt that then takes over has another state too, it begins at row 0.
 
 Quick tasks cannot pay for the digest of a large state. That one is first taken when the function proves
-slow, so only points 1 and 4, and a look at the global random generators, cover the rows before.
+slow, so only points 1 and 4, and a comparison of the global random generators, cover the rows before.
 
 Shell: examines this process, and listens to its audit events.
 """
@@ -54,7 +54,12 @@ class Impure(BaseException):
 
 
 class _Baseline:
-    """The digest of a step's functions in this process. `instance_of` keeps it as long as their instances."""
+    """The digest of a step's functions in this process. `instance_of` keeps it as long as their instances.
+
+    Attributes:
+        states: It has a digest for each tuple of functions, by their ids; None if that was too costly so far.
+        random_states: The global random generators were so when the step began here.
+    """
 
     def __init__(self) -> None:
         self.states: dict[tuple[int, ...], State | None] = {}
@@ -79,13 +84,14 @@ class Purity:
     def __init__(self, users: Sequence[Any], is_inside: Callable[[], bool], *, is_speculative: bool) -> None:
         self.problem = ""
         self.shows_state: bool | None = None
-        self._users = users
+        self._users = users  # They are the user's functions and classes.
         self._is_inside = is_inside
         self._is_speculative = is_speculative
-        self._thread = get_ident()
+        self._thread = get_ident()  # Only this thread's side effects count.
+        # These digests outlast the attempt; see `_Baseline`.
         self._states: dict[tuple[int, ...], State | None] = instance_of(_Baseline).states
-        self._key = tuple(map(id, users))
-        self._wrote_bytecode = not sys.dont_write_bytecode
+        self._key = tuple(map(id, users))  # It finds their digest in `_states`.
+        self._wrote_bytecode = not sys.dont_write_bytecode  # `end` restores this setting of Python.
 
     @property
     def has_digest(self) -> bool:

@@ -28,6 +28,7 @@ class Replay:
         stop: They cover the rows before this one.
         is_complete: Those are known to be all rows of the task.
         function_s: Their calls have taken this long.
+        summaries: Each tape has one.
     """
 
     def __init__(self, tapes: Sequence[Split], multiple: int, advance: Callable[[], None]) -> None:
@@ -40,11 +41,11 @@ class Replay:
             self.stop = summary.stop
         self.is_complete = any(0 < summary.input_rows == self.stop for summary in self.summaries)
         self.function_s = sum(summary.function_s for summary in self.summaries)
-        self._advance = advance
-        self._multiple = multiple
-        self._number = 0
-        self._entries = chain.from_iterable(reader.entries() for reader in readers)
-        self._entry = next(self._entries, None)
+        self._advance = advance  # It renews the time limit.
+        self._multiple = multiple  # A batch has so many rows.
+        self._number = 0  # The next row has this number.
+        self._entries = chain.from_iterable(reader.entries() for reader in readers)  # These follow `_entry`.
+        self._entry = next(self._entries, None)  # It is the next one to give; None after the last.
 
     @property
     def is_over(self) -> bool:

@@ -33,8 +33,8 @@ class RowCopies:
 
     def __init__(self) -> None:
         self.kept: list[tuple[Any, Any, str | None]] = []
-        self._again: deque[tuple[Any, str | None]] = deque()
-        self.allowance_s = self._spent_s = 0.0
+        self._again: deque[tuple[Any, str | None]] = deque()  # A retry gets these rows, with their paths.
+        self.allowance_s = self._spent_s = 0.0  # `_spent_s` is what snapshots have cost so far.
 
     def keep(self, row: Any, budget_s: float) -> None:
         """Keep a row. All nested rows together may take so long."""
@@ -59,7 +59,7 @@ class RowCopies:
 
     def again(self) -> Iterator[Any]:
         """Yield the failed call's rows, and then those that it has not taken of an earlier try's."""
-        for row, before, input_path in reversed(self.kept):  # of shared parts, the first row knows best
+        for row, before, input_path in reversed(self.kept):  # of shared objects, the first row's copy wins
             if type(before) is dict:
                 row.clear()
                 row.update(before)

@@ -30,6 +30,9 @@ class RowStore:
         number: The next row has this number.
         place: It says where the latest row comes from.
         advance: It is called for each pickle.
+        tape: It gets the rows.
+        multiple: A batch has so many rows.
+        most_bytes, stop: The first of them that is reached ends the storing.
     """
 
     tape: TapeWriter
@@ -39,7 +42,7 @@ class RowStore:
     stop: float
     place: Callable[[], str]
     advance: Callable[[], None]
-    _wanted: int = 1
+    _wanted: int = 1  # The next pickle should have so many rows.
 
     def add(self, rows: Iterator[Any]) -> bool:
         """Store rows, of which the last ends a batch. Return False if the tape takes no more."""

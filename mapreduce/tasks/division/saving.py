@@ -36,12 +36,13 @@ class SavePoints:
 
     Attributes:
         count: It has made so many.
+        first: The attempt has begun there.
     """
 
     def __init__(self, start: int) -> None:
         self.count = 0
         self.first = SavePoint(start, blocks=0, counters={})
-        self._points = [self.first]  # where the saves end that no later one has replaced
+        self._points = [self.first]  # The saves end there that no later one has replaced.
 
     @property
     def last(self) -> SavePoint:

@@ -83,21 +83,28 @@ class Summary(NamedTuple):
 
 
 class TapeWriter:
-    """Writes a tape. It makes its file only when a block is full, which a quick task never reaches."""
+    """Writes a tape. It makes its file only when a block is full, which a quick task never reaches.
+
+    Attributes:
+        holds_values: Its format lets small results share a pickle.
+        path: Its file is made there.
+        size_bytes: It includes an estimate for what is not written yet.
+    """
 
     def __init__(self, path: str, head_bytes: int, version: int = FORMAT) -> None:
         self.holds_values = version > 1
-        self._version = version
-        self._checked_blocks = 0
+        self._version = version  # It is the tape's format.
+        self._checked_blocks = 0  # So many blocks of entries are final.
         self.path = path
         self.size_bytes = 0
-        self._head_bytes = head_bytes
-        self._file: OutputFile | None = None
-        self._entries: list[Entry] = []
-        self._rows: list[tuple[int, str, str | Sequence[str], bytes]] = []
-        self._flush_at_bytes = BLOCK_BYTES
-        self._entry_offsets: list[int] = []
-        self._row_offsets: list[tuple[int, int]] = []  # with the number of each block's first row
+        self._head_bytes = head_bytes  # The file begins with this much room for the engine's header.
+        self._file: OutputFile | None = None  # It is None before the first block, and after the end.
+        self._entries: list[Entry] = []  # These are not written yet.
+        self._rows: list[tuple[int, str, str | Sequence[str], bytes]] = []  # Nor are these.
+        self._flush_at_bytes = BLOCK_BYTES  # The next block is written at this size.
+        self._entry_offsets: list[int] = []  # The blocks of entries begin there.
+        # Each block of rows has its first row's number and its offset.
+        self._row_offsets: list[tuple[int, int]] = []
 
     def add_entry(self, taken: int, content: bytes | list[Any] | str) -> None:
         """Append an `Entry`."""
@@ -211,15 +218,19 @@ class TapeReader:
 
     Raises:
         DamagedRun: something is not as it was written.
+
+    Attributes:
+        summary: It is read and checked at once.
     """
 
     def __init__(self, where: Split) -> None:
-        self._where = where
+        self._where = where  # The tape lies in this range of a file.
         with open(where.path, "rb") as file:
             file.seek(where.end - _END.size)
             offset, version = _END.unpack(file.read(_END.size).ljust(_END.size))
         if version not in (1, FORMAT):
             raise UnknownRun(f"{where.path} is no tape of format 1 or {FORMAT}")
+        # The offsets are those of `TapeWriter`.
         summary, self._entry_offsets, self._row_offsets = self._block(offset)
         self.summary = Summary(*summary)
 

@@ -72,9 +72,9 @@ class ResultPickler:
     """
 
     def __init__(self, *, trims: bool = False) -> None:
-        self._kind = _TrimmingPickler if trims else ExactPickler
-        self._parts: list[bytes] = []
-        self._pickler = self._kind(SimpleNamespace(write=self._parts.append), 5)
+        self._kind = _TrimmingPickler if trims else ExactPickler  # It is the class of `_pickler`.
+        self._parts: list[bytes] = []  # The pickler writes its bytes here.
+        self._pickler = self._kind(SimpleNamespace(write=self._parts.append), 5)  # It serves all results.
 
     def pickle_of(self, value: object) -> bytes:
         """Return the pickle of a result, or raise `BadValue`."""

@@ -40,7 +40,7 @@ class RunSetup(NamedTuple):
 
     Attributes:
         request_path: The engine's request appears there.
-        skip_limit: The function's caller skips so many bad records.
+        skip_limit: `skip:N` allows so many bad records.
     """
 
     function: TaskFunction
@@ -86,6 +86,9 @@ class TapedRun(ABC):
     Attributes:
         window: It is None unless the function has many calls at once.
         state: See `Summary`.
+        function: Its calls are taped.
+        caller, tries: They repeat failed calls, and count their tries.
+        taping: It passes the rows, and writes the tape.
     """
 
     def __init__(self, setup: RunSetup, attempt: TapedAttempt, start: int, purity: Purity | None) -> None:
@@ -94,13 +97,14 @@ class TapedRun(ABC):
         self.tries = caller.tries
         self.taping = Taping(setup.tape, start, setup.function.calls, caller, self)
         self.state = b""
-        self._setup = setup
-        self._attempt = attempt
-        self._tape = setup.tape
-        self._purity = purity
-        self._multiple = setup.function.calls.multiple
-        self._saves = SavePoints(start)
-        self._saved_at = monotonic()
+        self._setup = setup  # It is fixed for the attempt.
+        self._attempt = attempt  # It reads the rows, and hands the saves in.
+        self._tape = setup.tape  # It gets the results.
+        self._purity = purity  # It checks an undeclared function for state; None if no check is needed.
+        self._multiple = setup.function.calls.multiple  # A call takes so many rows.
+        self._saves = SavePoints(start)  # It knows where each save begins and ends.
+        self._saved_at = monotonic()  # The latest save was made then, or else the attempt began.
+        # It is None except in tests and in `ringreduce chaos`.
         self._forcing = forcing(setup.task_number, start)
         if self._forcing:
             self.taping.pace.check_every_s = 0.0
@@ -169,7 +173,7 @@ class TapedRun(ABC):
         return (self.window and self.window.pace.row_s) or self.taping.pace.row_s
 
     def _is_drained(self) -> bool:
-        """Whether no later call has begun. If one has, no more will, and the judge is asked at each row."""
+        """Whether no later call has begun. If one has, no more will, and `goes_on` is asked at each row."""
         if self.window is None or self.window.drain():
             return True
         self.taping.pace.check_at_s = 0.0
@@ -251,7 +255,7 @@ class TapedRun(ABC):
         return may_give_up and not self.may_skip and self.tries.is_last(self.taping.number)
 
     def mark_rules(self) -> None:
-        """Tell the parent what holds if the process ends now."""
+        """Write into the mark what holds if the process ends now."""
         self.caller.setup.mark.set_rules(
             limits_calls=self._goes_by_call or self.caller.limits_each_call,
             is_resumable=self.is_resumable,

@@ -40,7 +40,7 @@ __all__ = ["Judge", "Taping"]
 # What taping costs, beside `VALUE_COST_S`.
 BYTE_COST_S = 2e-9
 COUNTER_COST_S = 2e-8
-# With a cache, so many rows go to the function after a miss, and the judge is asked after so many hits.
+# With a cache, so many rows go to the function after a miss, and the `Judge` is asked after so many hits.
 ROWS_AFTER_MISS = 16
 MOST_HITS = 256
 
@@ -49,23 +49,28 @@ class Judge(Protocol):
     """Decides for a `Taping` where to stop."""
 
     def goes_on(self, row: object) -> bool:
-        """Say whether to begin the call of this row. It is asked at each look, and after any news."""
+        """Say whether to begin the call of this row. It is asked at each check, and after a failure."""
 
 
 class Taping:
     """The calls of one attempt, from row `start` on.
 
     Attributes:
-        allowance_s: Taping is given up once it has cost this much more than its share.
+        allowance_s: Taping is given up once it has cost this much more than `COST_FRACTION` allows.
         check: It sees each result, and may raise `BadValue`.
         number: The next row has this number.
         first: The running call has begun at this row. It is None between two calls.
-        has_given: That call has passed on a result, or listed its row as skipped.
+        has_given: That call has passed on a result, or reported its row as skipped.
         held: This row has been read, but not passed.
         is_given_up: The tape is incomplete. `error` holds the cause, unless that is its cost.
         is_quick: Even without a tape, following the calls costs too much. `results` ends at the next one.
         pace: It is told how long the calls take.
         skipped: So many rows on the tape are bad records.
+        start: The attempt's calls begin at this row.
+        is_inside: The function is running, rather than the reader or what takes its results.
+        error: It has made the tape useless, or is None.
+        counters: It tells the function's counts from the others.
+        copies: It keeps the running call's rows for a retry.
     """
 
     # So many attributes would get a dict, which slows the loops.
@@ -87,23 +92,27 @@ class Taping:
         self.has_given = self.is_given_up = self.is_quick = self.is_inside = False
         self.error: Exception | None = None
         self.skipped = 0
-        self._listed: list[str] = []
+        self._listed: list[str] = []  # The running call has given these reasons to `task.report_skipped`.
         self.counters = CallCounters()
         self.copies = RowCopies()
         self.pace = Pace(start, is_cached=calls.is_cached)
-        self._tape = tape
-        self._caller = caller
-        self._mark = caller.setup.mark.numbers
-        self._judge = judge
-        self._multiple = calls.multiple
-        self._stored = calls.stored
-        self._may_give_more = not calls.gives_one
-        self._gives_pairs = calls.transform is None
+        self._tape = tape  # It gets the results.
+        self._caller = caller  # It decides about each failure.
+        self._mark = caller.setup.mark.numbers  # These are the mark's numbers, which the loops set directly.
+        self._judge = judge  # It is asked at each check.
+        self._multiple = calls.multiple  # A call takes so many rows.
+        self._stored = calls.stored  # It finds the cache that can answer without a call, if there is one.
+        self._may_give_more = not calls.gives_one  # The function may run on after a result.
+        self._gives_pairs = calls.transform is None  # It is a job's mapper or reducer, and not a dataset's.
+        # It pickles the results that are not small and plain.
         self._pickler = ResultPickler(trims=calls.ends_in_plain_text)
-        self._values_s = 0.0  # what the rows and results have cost, without their bytes
-        self._entered_at = self._left_at = 0.0
+        self._values_s = 0.0  # The rows and results have cost this much, without their bytes.
+        self._entered_at = self._left_at = 0.0  # The function was last entered and left at these times.
+        # A failure restores this time and these counts.
         self._before_call = self.pace.function_s, self.counters.seen
+        # These results remain of the call in which the function has proved quick.
         self._unfollowed: Iterator[Any] = iter(())
+        # It is the attempt's own, which `_note_skipped` replaces.
         self._report_skipped = task._report_skipped
         task._report_skipped = self._note_skipped
 
@@ -118,7 +127,7 @@ class Taping:
         return self.pace.is_slow(self.number if self.first is None else self.first)
 
     def results(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Iterator[Any]]:
-        """Yield the function's results in stretches, until the rows end or one is `held`."""
+        """Yield the function's results as several iterators, until the rows end or one is `held`."""
         if self._stored is not None:
             yield from self._with_cache(self._stored, transform, rows)
             return
@@ -340,7 +349,7 @@ class Taping:
             self.pace.check_at_s = 0.0
 
     def _note_skipped(self, reason: str) -> None:
-        """A function's record waits for its next result or row, so that a failure can take it back."""
+        """A function's report waits for its next result or row, so that a failure can take it back."""
         if self.is_inside:
             self._listed.append(reason)
         elif self._report_skipped is not None:

@@ -197,7 +197,7 @@ def calls_of(function: Any) -> RowFunction:
     is_bound = hasattr(function, "__self__")
     holder = function.__self__ if is_bound else function
     if is_ours(type(holder)):
-        # Others run commands, calls or whole scripts, or a part of a job of mrjob.
+        # Others run commands, calls or whole scripts, or a piece of an mrjob job.
         calls: RowFunction = getattr(holder, "row_function", RowFunction((function,), multiple=0))
         return calls
     return RowFunction((function,), multiple=0 if batch_kind(function) else 1)

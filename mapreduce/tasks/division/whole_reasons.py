@@ -19,7 +19,7 @@ class Advised(str):
 
 
 def undeclared(reason: str) -> Advised:
-    """Return a reason to stay whole that the user's word overrules, with that advice."""
+    """Return a reason to stay whole that `divisible=True` overrules, with that advice."""
     return Advised(
         f"{reason}; if it needs no earlier rows and may run many times at once, pass divisible=True to its "
         "map, session, Step or Job (or --divisible)"

@@ -67,6 +67,7 @@ class Grants:
     Attributes:
         suspects: Several peers have crashed while holding these tasks, so they are granted first; see
             `mapreduce.engines.ring.leader.peer_deaths`.
+        has_backups: Slow tasks may get a second attempt.
     """
 
     def __init__(
@@ -87,23 +88,26 @@ class Grants:
     ) -> None:
         self.has_backups = has_backups
         self.suspects: tuple[int, ...] = ()
-        self._stage = stage
-        self._inputs = inputs
-        self._suitability = suitability
-        self._fragments = fragments
-        self._locality = suitability.locality
-        self._reducers = suitability.reducers
-        self._streak = suitability.streak
-        self._permits = permits
-        self._pool = pool
-        self._peers = peers
-        self._tracker = tracker
-        self._counts = counts
-        self._config = config
+        self._stage = stage  # Its tasks are granted.
+        self._inputs = inputs  # They say what each task reads.
+        self._suitability = suitability  # It says which workers may have a task.
+        self._fragments = fragments  # It grants the rows of divided tasks.
+        self._locality = suitability.locality  # It says whether an input is near enough.
+        self._reducers = suitability.reducers  # It moves reduce tasks.
+        self._streak = suitability.streak  # It follows failures in succession.
+        self._permits = permits  # They limit the attempts that run at once.
+        self._pool = pool  # It has the state of each task and attempt.
+        self._peers = peers  # They have each worker's latest claim.
+        self._tracker = tracker  # It knows who holds the earlier outputs.
+        self._counts = counts  # They go into the job's report and trace.
+        self._config = config  # It has the waits and limits.
+        # It finds slow tasks.
         self._stragglers = Stragglers(pool, peers, suitability.may_run, self._locality, config)
-        self._paces = Paces(peers, config, now)
+        self._paces = Paces(peers, config, now)  # It knows how fast each worker is.
+        # Until the first time, tasks wait for their homes. Until the second, the first permits are spread
+        # over the workers.
         self._steal_at = self._spread_until = -inf
-        self._claimed: dict[NodeId, set[int]] = {}
+        self._claimed: dict[NodeId, set[int]] = {}  # The trace has these claims already, by worker.
         self.begin([], now)
 
     @property

@@ -108,6 +108,10 @@ class Leader:
         locate: It returns the peers that store the blocks of splits.
         find_absent: It returns the peers that the job waits for.
         stored: The ring stores so much of the job's inputs.
+
+    Attributes:
+        phase: See the module's table.
+        journal: It collects the events for the job's trace.
     """
 
     # The simulator substitutes faulty classes here to check that it detects their bugs.
@@ -135,41 +139,49 @@ class Leader:
     ) -> None:
         self.record = record
         self.phase = LeaderPhase.TAKING_OVER
-        self._me = me
-        self._job = record.job
-        self._plan = plan
-        self._graph = self.graph_type(plan)
+        self._me = me  # It is this peer's id.
+        self._job = record.job  # It is the job's id.
+        self._plan = plan  # It has the job's steps and options.
+        self._graph = self.graph_type(plan)  # It has the stages that follow from the plan.
         self._token = token
-        self._view = view = without_broken(view)
-        self._targets_view = view_for_targets(plan, view)
-        self._config = config
-        self._counts = LeaderCounts(record.job, record.ballot)
+        self._view = view = without_broken(view)  # Members with broken disks count as gone in it.
+        self._targets_view = view_for_targets(plan, view)  # Targets are chosen from this view.
+        self._config = config  # It has the waits and limits.
+        self._counts = LeaderCounts(record.job, record.ballot)  # They go into the job's report.
         self.journal = self._counts.journal
+        # It knows who holds each output, and orders copies.
         self._tracker = self.tracker_type(self._graph, record.job, self._targets_view, config)
-        self._peers = PeerStates(paces)
-        self._absent = absent = AbsentPeers(find_absent, plan.replicas)
+        self._peers = PeerStates(paces)  # They have the state of each worker.
+        self._absent = absent = AbsentPeers(find_absent, plan.replicas)  # The job waits for these peers.
+        # They say what the workers hold.
         self._inventories = self.inventories_type(record.job, self._peers, self._tracker, config, absent)
+        # It grants the tasks of the running stage.
         self._stage = CurrentStage(
             plan, self._graph, self._peers, self._tracker, self._counts, config, self.run_type, locate, absent
         )
-        self._granted_generation = -1
+        self._granted_generation = -1  # Tasks were last granted at this generation of the tracker.
+        # They queue the changes to the record.
         self._proposals = Proposals(
             me, token, self._graph, self._tracker, self._counts, config, wall_offset_s
         )
-        self._limit = RuntimeLimit(plan.max_runtime_s)
-        self._own_absence = OwnAbsence(config)
-        self._disks = Disks(view)
-        self._room = RoomWatch(config.room_wait_s)
-        self._forecast = RoomForecast(self._graph, stored)
-        self._quorum_missing: tuple[NodeId, ...] = ()
-        self._beat_at = inf
-        self._stalls = StallWatch(config.stall_s, inf)
-        self._ending: Ending | None = None
+        self._limit = RuntimeLimit(plan.max_runtime_s)  # It ends a job that runs for too long.
+        self._own_absence = OwnAbsence(config)  # It keeps leases from expiring while we may be cut off.
+        self._disks = Disks(view)  # It knows the full and failing disks.
+        self._room = RoomWatch(config.room_wait_s)  # It bounds a wait for disk space.
+        self._forecast = RoomForecast(self._graph, stored)  # It compares the job's size with the peers' room.
+        self._quorum_missing: tuple[NodeId, ...] = ()  # The register lacks a quorum without these members.
+        self._beat_at = inf  # The next beat to the workers is due then.
+        self._stalls = StallWatch(config.stall_s, inf)  # It notices that the job makes no progress.
+        self._ending: Ending | None = None  # It tells the workers once the job has ended.
+        # It collects the effects of each call.
         self._out = Outbox(record.job, wall_offset_s, self._proposals.note)
-        self._deaths = PeerDeaths(plan, record, view)
+        self._deaths = PeerDeaths(plan, record, view)  # They record which tasks crashed peers held.
+        # It takes back what a departed worker had.
         self._departures = Departures(self._stage, self._tracker, self._deaths, self._counts, self._out)
-        self._fail = partial(_fail_job, self._proposals, self._out)
+        self._fail = partial(_fail_job, self._proposals, self._out)  # It proposes that the job fails.
+        # It sends the offers and beats.
         self._broadcasts = Broadcasts(plan, members, self._stage, self._tracker, self._peers, self._out)
+        # It handles what workers send.
         self._messages = WorkerMessages(
             stage=self._stage,
             tracker=self._tracker,
@@ -386,7 +398,7 @@ class Leader:
 
     @property
     def has_ended(self) -> bool:
-        """Whether the job is over and this leader only answers stragglers."""
+        """Whether the job is over and this leader only answers late messages."""
         return self.phase is LeaderPhase.ENDED
 
     @property
@@ -422,7 +434,7 @@ class Leader:
 
     @property
     def divided(self) -> tuple[tuple[int, float], ...]:
-        """The divided tasks of the running stage, with the share of each that is done."""
+        """The divided tasks of the running stage, with the fraction of each that is done."""
         if (run := self._stage.run) is None or not run.fragments.is_in_use:
             return ()
         return tuple(run.fragments.divisions.shares_done(run.running.lives(run.pool.attempts)).items())

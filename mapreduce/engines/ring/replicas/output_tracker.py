@@ -1,7 +1,7 @@
 """Tracks a job's outputs: their intended and actual holders, the copies to make, and losses.
 
 The job's leader uses it. A *target* is a peer that should hold an output, a *target list* names the targets
-of some outputs, and the *holdings* say which peers really have them.
+of some outputs, and the `Holdings` say which peers really have them.
 
 Theory of operation
 -------------------
@@ -12,7 +12,7 @@ determines:
 
 * *Copies.* A holder pushes an output to each target that lacks it. Outputs with the fewest copies go first.
   The number of pending orders is bounded, so repair never starves the job.
-* *Losses.* An output without holders is marked missing and eventually declared lost
+* *Losses.* An output without holders counts as missing and eventually declared lost
   (`mapreduce.engines.ring.replicas.losses`). Its task then runs again.
 
 Each set of target lists sent to workers has a version. A worker reports the version that it has satisfied,
@@ -20,7 +20,7 @@ which implies the holders without listing them. A target that has restarted sinc
 acknowledged. So no report of a version from before the restart counts for that target, however late it
 arrives.
 
-Map outputs are held by partition: a peer must hold *all* winners of a partition, or it cannot reduce it
+Map outputs are held by partition: a peer must hold all winners of a partition, or it cannot reduce it
 (`mapreduce.engines.ring.replicas.run_targets`). A merged stage's only task needs all partitions. Parts are
 held whole, by any R peers (`mapreduce.engines.ring.replicas.placement.output_targets`).
 
@@ -64,9 +64,13 @@ __all__ = ["OutputTracker"]
 
 @dataclass(slots=True)
 class _Version:
-    """A set of target lists sent to workers. `duties` lists, by mapper, what each node holds of an output.
+    """A set of target lists sent to workers.
 
-    This does not apply to the `forgotten` nodes, which have left or restarted since.
+    Attributes:
+        stage, target_lists: They are the stage's index and its lists.
+        keeping: These peers, grouped by zone, keep the outputs that they compute.
+        duties: It lists, by mapper, what each node holds of an output.
+        forgotten: That does not apply to these nodes, which have left or restarted since.
     """
 
     stage: int
@@ -81,24 +85,29 @@ class OutputTracker:
 
     Attributes:
         free_bytes: It holds the free space in the store of each peer that has reported it.
+        version: It numbers the target lists that were last sent to workers.
+        generation: It grows whenever holders or targets change.
+        copies: It has the pending copy orders.
     """
 
     def __init__(self, graph: StageGraph, job: str, view: View, config: JobsConfig) -> None:
         self.free_bytes: dict[NodeId, int] = {}
         self.version = 0
         self.generation = 0
-        self.targets_generation = 0  # does not count the copies for guests
-        self._graph = graph
-        self._job = job
-        self._config = config
-        self._kept: dict[int, StageOutputs] = {}
-        self._versions: dict[int, _Version] = {}
+        self.targets_generation = 0  # the same, without the copies that only move a reduce task
+        self._graph = graph  # It has the job's stages.
+        self._job = job  # The job's id is part of each target list's key.
+        self._config = config  # It has the limits.
+        self._kept: dict[int, StageOutputs] = {}  # These outputs are still needed, by stage.
+        self._versions: dict[int, _Version] = {}  # Workers may still report these.
         self.copies = Copies(job, graph.plan.replicas, config)
+        # The record lacks these lists, by stage and number.
         self._moved: dict[int, dict[int, TargetList]] = {}
-        self._record: JobRecord | None = None
-        self._gone_generation = -1
+        self._record: JobRecord | None = None  # It is the one that was last followed.
+        self._gone_generation = -1  # `_gone_outputs` was computed at this generation.
+        # Each (stage, task) has no complete copy.
         self._gone_outputs: frozenset[tuple[int, int]] = frozenset()
-        self._silent: frozenset[NodeId] = frozenset()
+        self._silent: frozenset[NodeId] = frozenset()  # These members were silent in the last view.
         self.on_view(view)
 
     # -- following the record ----------------------------------------------------------------------------

@@ -13,10 +13,10 @@ loads and in distinct zones if possible. When a target dies or drains, the next 
 the same rule for zones, so the first survivor moves to the front of the list. A live target is never
 displaced: a returning peer does not get its position back, and its data serves as an extra copy.
 
-Loads follow the speeds of links (`mapreduce.engines.ring.replicas.link_shares`). A peer that is marked slow
-is never a target, unless a copy or a zone would be missing without it.
+Loads follow the speeds of links (`mapreduce.engines.ring.replicas.link_shares`). A peer that is flagged as
+slow is never a target, unless a copy or a zone would be missing without it.
 
-A *silent* target (`membership.view.View.silent`) gets a stand-in by the same rule, so commits and copies
+A *silent* target (`membership.view.View.silent`) gets a substitute by the same rule, so commits and copies
 do not wait for its verdict. It gets its position back if it refutes, so a pause leaves the load even.
 
 A peer that accepts copies keeps the parts which it computes, in place of the list's last peer or of the one
@@ -81,7 +81,7 @@ Zone = tuple[NodeId, ...]
 
 
 def can_hold(member: Member) -> bool:
-    """Whether a member takes copies: it is here, stays, can write, and has a share of the ring."""
+    """Whether a member takes copies: it is here, stays, can write, and has a weight above 0."""
     flags = {name for name, _ in member.meta}
     return member.status.in_ring and member.weight > 0 and flags.isdisjoint((DRAINING, FULL, FAILING, CLOSED))
 
@@ -202,7 +202,7 @@ def draw_target_lists(
     Args:
         items: The stage has this many partitions or parts.
         replicas: A list has this many targets, or fewer if there are too few peers.
-        shares: It gives each peer with a slower link its share, which is below 1. All others have 1.
+        shares: It gives each peer with a slower link its relative load, which is below 1. All others have 1.
     """
     count = min(items, MAX_TARGET_LISTS)
     keys = [_key(job, step, number) for number in range(count)]

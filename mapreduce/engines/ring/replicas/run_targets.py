@@ -38,7 +38,7 @@ reduce. And any R peers together hold some run alone, so losing R at once repeat
 Room
 ----
 Runs accumulate on the peers that map most, and collecting a partition takes room too. Neither may fail a job
-that would finish if every run went to its whole list. So a peer is *short of room* unless its lists' fraction
+that would finish if every run went to its whole list. So a peer is short of room unless its lists' fraction
 of the whole shuffle would still fit `ROOM_FACTOR` times: for the runs to come, for the parts, and for the
 copies after a loss. That only steers new runs. Those that a mapper has stored itself count as before.
 """

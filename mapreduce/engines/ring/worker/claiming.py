@@ -5,8 +5,9 @@ It first claims its own tasks: those assigned by `mapreduce.engines.protocol.cla
 data locality. After that it claims without naming tasks and gets those that other workers have not started.
 
 While many tasks wait, it keeps `BRIDGE_S` of work queued, so that its slots stay busy while a lost leader is
-replaced. That queue is at most half of its share of the waiting tasks, so it is gone before the stage ends.
-No slot idles while it lasts, so claims and small pushes are collected for a share of that time (`slack_s`).
+replaced. That queue is at most half of the waiting tasks per worker, so it is gone before the stage ends.
+No slot idles while it lasts, so claims and small pushes are collected for a fraction of that time
+(`slack_s`).
 
 Outputs wait for the link, and a finished task cannot move to another worker. So a worker holds no more
 attempts than its link can send within one task's time and `LINK_WAIT_S`. Where links limit a stage, tasks
@@ -76,19 +77,19 @@ class Claiming:
         self.due_at = inf
         self.link_bytes_per_s = 0
         self._attempts = attempts
-        self._config = config
-        self._own: deque[int] = deque()
-        self._idle = slots
-        self._backlog = 0
-        self._claimed = NOTHING_CLAIMED
-        self._claimed_by_name = False
-        self._claimed_at = -inf
-        self._asks_until = -inf
-        self._task_s = inf
-        self._output_bytes = 0.0
-        self._queued_per_slot = 0.0
+        self._config = config  # It has the limits of the queue.
+        self._own: deque[int] = deque()  # These tasks are claimed by name, in this order.
+        self._idle = slots  # So many slots are available to any job.
+        self._backlog = 0  # So many tasks per worker were waiting at the latest grant.
+        self._claimed = NOTHING_CLAIMED  # It is the room of the latest claim, and whether slots were idle.
+        self._claimed_by_name = False  # That claim has named tasks.
+        self._claimed_at = -inf  # It was sent then.
+        self._asks_until = -inf  # An answer is expected until then.
+        self._task_s = inf  # It is a moving average of a task's duration.
+        self._output_bytes = 0.0  # It is a moving average of an output's size.
+        self._queued_per_slot = 0.0  # So many tasks fill `queue_s`.
         self.depth = 1
-        self._most_pending = config.push_pending
+        self._most_pending = config.push_pending  # With so many outputs unacknowledged, it claims nothing.
 
     # -- what is known -------------------------------------------------------------------------------------
 

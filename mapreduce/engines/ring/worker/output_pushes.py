@@ -35,6 +35,10 @@ class OutputPushes:
         claiming: It knows how long a push can wait without leaving a slot idle.
         refused: It collects the outputs that a full target has refused.
         has_offer: The stage's offer is from the current leader. After a takeover it is still the last one's.
+        attempts: They are the job's attempts on this worker.
+        reports: It tells the leader of finished attempts.
+        outgoing: It batches and sends the pushes.
+        config: It has the waits.
     """
 
     attempts: HeldAttempts
@@ -123,7 +127,7 @@ class OutputPushes:
         return lacking
 
     def _finish(self, held: Held, stage: StageOffer, now: float) -> None:
-        """Mark an attempt as finished, and queue its report."""
+        """Note that an attempt is finished, and queue its report."""
         self.attempts.mark_finished(held)
         # Each leader numbers its own targets, so a new leader is told no version of the last one's.
         held.version = stage.version if self.has_offer else 0
