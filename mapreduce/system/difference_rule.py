@@ -21,7 +21,19 @@ without the stand-in, or with            It is a warning.
 A difference concerns what the user's own code reads or sets. What a library does for itself is none, and
 whoever notices that only warns.
 
-A worker does not know the rule's setting. It passes its differences on with its notices.
+Code that notices a difference calls one of four functions. Each does the first thing of its line that it can:
+
+==================  =================================  ====================================================
+call                if                                 it goes to
+==================  =================================  ====================================================
+`report_early`      no call has met it yet             each open `trial`; else nowhere
+`report`            calls may have met it              the script; `catching`; `fail`; a warning
+`report_prevented`  its harm was prevented             the script; each open `trial`; a warning
+`fail`              it must end the pool in any case   `catching`; the error at the pool's end
+==================  =================================  ====================================================
+
+So there are three collectors. In a worker, which does not know the rule's setting, `_Process.passed_on` takes
+differences to the script. There `_trials` collects them for all threads, and `_caught` for one thread.
 
 Shell: holds a setting of this process, and prints.
 """

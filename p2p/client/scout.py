@@ -49,7 +49,7 @@ class _Caller(Client):
             self._transport.connect(address)
 
     def take(self, heard: Heard) -> None:
-        """Tell the contact what an answer of its own would."""
+        """Use a recent answer as if this client had asked: learn the members, and that its peer is up."""
         self._note_members(heard.answer)
         self._hear(heard.address)
 

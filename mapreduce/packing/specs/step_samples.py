@@ -105,7 +105,9 @@ def samples_of_inputs(
     if _has_calls_for_each_split(step):
         has_small_files = 2 * sum(bool(split.files) for split in consecutive) > len(consecutive)
         if has_small_files and len(splits) > len(consecutive):
-            return list(map(Sample, consecutive))  # it goes on through small files until it has its keys
+            # A spread sample would read one small file for each split, and find too few keys. A consecutive
+            # split has many such files, and its task reads one after another until it has enough keys.
+            return list(map(Sample, consecutive))
         return _samples_of(splits, len(consecutive), keys, consecutive)
     most = spot_count(partitions, keys)
     is_columnar = getattr(step.reader, "is_columnar", False)

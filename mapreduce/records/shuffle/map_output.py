@@ -2,16 +2,16 @@
 
 Theory of operation
 -------------------
-*Collecting.*  Pairs are grouped by hash while they come (`mapreduce.records.shuffle.groups`), or piled up
-where that would be in vain (`mapreduce.records.shuffle.piling`).  With a combiner they are combined in
-*rounds* (`mapreduce.records.shuffle.combiner`).  Where a round ends depends on the pairs alone, never on
+*Collecting.*  Pairs are grouped by hash while they come (`mapreduce.records.shuffle.groups`), or kept
+ungrouped where that would be in vain (`mapreduce.records.shuffle.piling`).  With a combiner they are combined
+in rounds (`mapreduce.records.shuffle.combiner`).  Where a round ends depends on the pairs alone, never on
 memory or time: combining floats in another order would give other last bits, and any two runs must be
 comparable byte for byte.  A round's results are kept apart from the next round's pairs and combined with each
 other once, at the end.
 
-*Encoding early.*  Piled pairs are partitioned and encoded as they come
-(`mapreduce.records.shuffle.open_runs`).  Those of a total order are not even piled, up to the first that is
-large or not plain.  Nor are hashed pairs with long values, once their first keys have hardly repeated.
+*Encoding early.*  Ungrouped pairs are partitioned and encoded as they come
+(`mapreduce.records.shuffle.open_runs`).  Those of a total order are not even collected, up to the first that
+is large or not plain.  Nor are hashed pairs with long values, once their first keys have hardly repeated.
 Rows cost most as objects, so those of a join are encoded from the first on, until their keys repeat.
 
 *Spilling.*  What is grouped so far may at any moment (round boundary, with a combiner) go to disk as a sorted
@@ -58,14 +58,15 @@ ROUND_BYTES = 96 << 20
 # Of large pairs a round holds less, since a combiner may copy all of them at once.
 ROUND_LARGE_BYTES = 32 << 20
 CHUNK_PAIRS = 16_384
-# Between two looks at the memory there are no more pairs than this, to begin with, and then no more than
+# Between two checks of the memory there are no more pairs than this, to begin with, and then no more than
 # take about so many bytes: a reader of documents gives pairs a thousand times as large as one of words.
 # Large pairs are weighed one by one (`mapreduce.records.values.memory_sizes`); small ones are estimated from
 # a sample.
 FIRST_CHUNK_PAIRS = 256
 CHUNK_BYTES = 8 << 20
 SMALL_BYTES = 4 << 20
-# Piled pairs are encoded once there are so many for each partition: fewer do not repay the cost of a block.
+# Ungrouped pairs are encoded once there are so many for each partition: fewer do not repay the cost of a
+# block.
 EARLY_PAIRS = 512
 # Whoever sorts a run may have to decode all of it, and objects are many times as large as their encoding.
 # So the largest run counts as objects. That is an estimate from samples: once a run has this fraction of
@@ -73,7 +74,7 @@ EARLY_PAIRS = 512
 EARLY_ROOM = 32
 # A pair that is encoded by itself takes three bytes more for each tuple, which shorter values would feel.
 LONG_VALUE_BYTES = 32
-# Rows are grouped after a chunk with a smaller share of distinct keys: a group has its key only once.
+# Rows are grouped after a chunk with a smaller fraction of distinct keys: a group has its key only once.
 LEAST_DISTINCT_SHARE = 0.75
 
 
@@ -93,7 +94,7 @@ class MapOutput:
 
     Args:
         splitter: It assigns keys to partitions.
-        grouped: False piles pairs up without grouping them, for a step that only sorts.
+        grouped: False keeps the pairs ungrouped, for a step that only sorts.
         combine: It runs the job's combiner over keys and their values. It is None if the job has none.
         adds: The combiner is that of `reduce_by_key(operator.add)`, or of an aggregate; see `Groups`.
         value_order: Each key's values are sorted by it. None keeps their order of arrival.
@@ -104,9 +105,13 @@ class MapOutput:
         fan_in: This many spills are merged at once. Each holds a decoded block in memory.
         sample_pairs: After this many pairs, `GroupsOrPile` decides whether grouping pays.
         observe: It is called with the `KeyCounts` of the mapper's pairs, each pair once, before any combiner.
-        early_pairs: Piled pairs are encoded once there are this many per partition, or with None at the end.
+        early_pairs: Ungrouped pairs are encoded once there are this many per partition, or with None at the
+            end.
         sorts_large_runs: False allows unsorted runs of any size, whose blocks depend on the spills.
         holds_rows: The values are the rows of a join.
+
+    Attributes:
+        spills: It has the runs that were written early.
     """
 
     def __init__(
@@ -133,35 +138,42 @@ class MapOutput:
         sorts_large_runs: bool = True,
         holds_rows: bool = False,
     ) -> None:
-        self._partitions = partitions
+        self._partitions = partitions  # The output has a run for each.
         self._splitter = splitter
         self._combine = combine
         self._value_order = value_order
         self._label = label
         self._spill_bytes = spill_bytes
         self._memory_is_short = memory_is_short
-        self._round_bytes = round_bytes
-        self._max_chunk_pairs = chunk_pairs
-        self._chunk_pairs = min(FIRST_CHUNK_PAIRS, chunk_pairs)
+        self._round_bytes = round_bytes  # A combiner's round ends at this estimated size.
+        self._max_chunk_pairs = chunk_pairs  # A chunk has at most so many pairs.
+        self._chunk_pairs = min(FIRST_CHUNK_PAIRS, chunk_pairs)  # The next chunk has so many.
         self._fan_in = fan_in
         self._observe = observe
+        # These pairs are not combined, encoded or spilled yet.
         self._fresh: Groups | GroupsOrPile | Pile = Groups(adds=adds)
         if not grouped:
             self._fresh = Pile()
         elif combine is None and value_order is None:
             self._fresh = GroupsOrPile(sample_pairs)
         self._early_pairs = None if splitter.sorts else early_pairs
-        self._encoded = OpenRuns(partitions, splitter, label)
+        self._encoded = OpenRuns(partitions, splitter, label)  # These pairs were encoded early.
+        # Spills may be copied into the output without a merge.
         self._copies_spills = not sorts_large_runs and combine is None
         takes_pairs = not sorts_large_runs and self._encoded.takes_pairs
+        # A join's rows are encoded before it is known whether grouping pays.
         self._skips_sample = holds_rows and takes_pairs and isinstance(self._fresh, GroupsOrPile)
+        # The next pairs bypass `_fresh`.
         self._encodes_at_once = self._skips_sample or (takes_pairs and splitter.sorts and not grouped)
+        # The first ungrouped pairs will decide whether later ones bypass it.
         self._may_skip_pile = takes_pairs and self._early_pairs is not None
         self._decoded_bytes = 0  # what the encoded pairs would take as objects
-        self._combined = Groups()
+        self._combined = Groups()  # It has the results of the finished rounds.
+        # They count the finished rounds and all pairs; the third is the size of the last sampled value.
         self._rounds = self._pairs = self._last_size = 0
+        # They estimate all of `_fresh`, its small values, its large pairs, and the large ones of `_combined`.
         self._fresh_bytes = self._value_bytes = self._large_bytes = self._combined_large_bytes = 0
-        self._key_bytes = KEY_OVERHEAD_BYTES
+        self._key_bytes = KEY_OVERHEAD_BYTES  # It estimates one key.
         self.spills = Spills(files, None if combine else output, most_spills)
 
     def add(self, pairs: Iterator[Pair], check_first: Callable[[Any], None]) -> None:
@@ -309,7 +321,7 @@ class MapOutput:
         fitting = CHUNK_BYTES // (VALUE_OVERHEAD_BYTES + size)
         self._chunk_pairs = max(1, min(self._max_chunk_pairs, 4 * self._chunk_pairs, fitting))
         # A pair may be far larger than its like: of two pairs the smaller speaks for the chunk.  Too low an
-        # estimate is mended by a look at the memory really used; too high a one would make the task spill.
+        # estimate is mended by a check of the memory really used; too high a one would make the task spill.
         size, self._last_size = min(size, self._last_size), size
         self._value_bytes += count * (8 + size)
         self._key_bytes = max(self._key_bytes, KEY_OVERHEAD_BYTES + encoded_size(key))

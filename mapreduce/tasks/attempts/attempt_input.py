@@ -71,48 +71,56 @@ class AttemptInput:
     def __init__(
         self, job: Job, setup: StepSetup, order: Order, tell: Callable[[TaskProgress], None]
     ) -> None:
-        self._step: Step = job.steps[setup.step]
+        self._step: Step = job.steps[setup.step]  # This attempt runs it.
         self._planned_step = self._step  # subclasses replace its reader and its functions
         self._mapping_step = self._step  # or the side of a join that this task reads
-        self._divider: Divider | None = None
-        self._fragment: FragmentRun | None = None
+        self._divider: Divider | None = None  # It tapes the calls, if the task may divide.
+        self._fragment: FragmentRun | None = None  # It is None unless the attempt is a fragment.
         context._original_key = original_keys(self._step)
         # The mapper of a dataset needs the names of columns, which pairs do not have.
         self._read_part: Callable[[Split], Iterator[Batch]] = getattr(
             type(self._step.mapper), "part_batches", _run_batches
         )
+        # The mapper takes all files of the split as one.
         self._spans_files: bool = getattr(self._step.mapper, "spans_files", False) is True
         layout = self._step.slices if isinstance(order, MapOrder) else None  # samples read whole splits
+        # The task maps only this slice of its split.
         self._slice = None if layout is None else layout.slices[order.task]
+        # A later step puts the slices' outputs together again.
         self._is_joined = layout is not None and layout.is_joined
+        # Its shuffle only distributes rows over more tasks.
         self._deals_rows: bool = getattr(self._step.partitioner, "deals_rows", False)
-        self._setup = setup
-        self._order = order
-        self._tell = tell
+        self._setup = setup  # It is the same for all tasks of the step.
+        self._order = order  # It names the task, its input and its output.
+        self._tell = tell  # It sends reports of progress to the parent.
+        # It names the task and the attempt in file names.
         self._name = f"{task_name(task_kind(order), order.task)}.{order.attempt}"
+        # It counts and lists the skipped records.
         self._bad = BadRecords(setup.work_dir, f"{setup.step}.{self._name}")
+        # It decides whether a damaged file is left out.
         self._is_skipped = damage_check(self._step, self._bad)
+        # It becomes the attempt's final report.
         self._done = TaskDone(task=order.task, attempt=order.attempt)
         self._file: Split | None = None  # of several that the task reads
-        self._reading: Iterator[Batch] | None = None
-        self._batch: Batch | None = None
-        self._inside: Iterator[Any] | None = None
+        self._reading: Iterator[Batch] | None = None  # It is the open reader.
+        self._batch: Batch | None = None  # User code is in this batch of records.
+        self._inside: Iterator[Any] | None = None  # It is the iterator over that batch, or over `_keys`.
         self._index = 0  # of the record in the batch, where there is no `_inside`
-        self._keys: list[Any] = []
+        self._keys: list[Any] = []  # The reducer is among these keys.
         # Of the range of keys that is being reduced: the keys and the bytes before it, and its own bytes.
         self._key_range: tuple[int, int, int] | None = None
         self._keys_entered = 0  # of that range, including `_keys`
-        self._bytes_read = 0
-        self._told_at = time.monotonic()
-        self._records_read = self._batch_records = 0
-        self._meter = Meter()
-        self._setup_s = 0.0
-        self._is_set_up = False
-        self._failed_reads: list[Exception] = []
+        self._bytes_read = 0  # So much of the input is done.
+        self._told_at = time.monotonic()  # Progress was last reported then.
+        self._records_read = self._batch_records = 0  # They count all records so far, and those of `_batch`.
+        self._meter = Meter()  # It measures the attempt's use of the machine.
+        self._setup_s = 0.0  # The step's `setup` has taken this long.
+        self._is_set_up = False  # That `setup` has been run.
+        self._failed_reads: list[Exception] = []  # They fail the attempt at its end.
 
     @property
     def _shuffle_bytes(self) -> int:
-        """The memory of which a shuffle's buffers take their shares."""
+        """The memory for a shuffle's buffers."""
         return min(self._setup.memory_bytes, DEALING_BYTES) if self._deals_rows else self._setup.memory_bytes
 
     @cached_property

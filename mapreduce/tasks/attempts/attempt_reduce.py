@@ -57,9 +57,12 @@ class AttemptReduce(AttemptOutput):
     ) -> None:
         super().__init__(job, setup, order, shared, tell)
         self._cores = cores
+        # A slow reducer may use idle cores.
         self._may_fork = cores is not None and not limit_of_reduces(self._planned_step)
+        # The progress is measured against this size.
         self._partition_bytes = order.size_bytes if isinstance(order, ReduceOrder) else 0
         checksums = order.checksums if isinstance(order, ReduceOrder) else None
+        # It opens the runs, and makes temporary files.
         self._files = TaskFiles(setup.work_dir, f"{setup.step}.{self._name}", setup.head_bytes, checksums)
 
     def _reduce(self, order: ReduceOrder) -> None:

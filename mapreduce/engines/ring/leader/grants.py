@@ -3,18 +3,14 @@
 A worker asks the leader for tasks with a *claim*, and gets them in a *grant*. A task's *home* is its
 preferred worker. A *backup* is a second attempt of a slow task.
 
-`mapreduce.engines.ring.leader.suitability` says which workers may have a task at all, and
-`mapreduce.engines.ring.leader.permits` how many attempts may run at once.
-
 Tasks are granted in this order: those that a claim names, those that were returned, the worker's own, then
-other workers' (`mapreduce.engines.protocol.task_pool`). A task whose input is stored on peers stays with them
-unless fetching it pays (`mapreduce.engines.ring.leader.locality`). Other workers leave a part's home
-`local_wait_s` to claim its task. Workers with a free slot come before those that would queue the task. The
-last tasks go to the fastest (`mapreduce.engines.ring.leader.paces`). Reduce tasks move by invitation
-(`mapreduce.engines.ring.leader.reducers`).
+other workers'. A task whose input is stored on peers stays with them unless fetching it pays. Other workers
+leave a part's home `local_wait_s` to claim its task. Workers with a free slot come before those that would
+queue the task. The last tasks go to the fastest . A reduce task moves only to a peer that is sent its
+partition.
 
-When no task waits and a slot is free, `mapreduce.engines.ring.leader.stragglers` chooses queued attempts to
-revoke and slow tasks to back up. The first attempt to finish wins.
+When no task waits and a slot is free, queued attempts are revoked, and slow tasks are backed up. The first
+attempt to finish wins.
 """
 
 from __future__ import annotations
