@@ -70,9 +70,11 @@ def _combined(
     combine: Combine, keys: list[Any], values: list[Any], several: list[int], columns: list[Any]
 ) -> Rows:
     some = [keys[index] for index in several]
-    # A key's values are freed right after their use, while they are still in the processor's cache.
+    # Hand each key's values over by removing them from the list. So they are freed right after their use,
+    # while they are still in the processor's cache. This `map` calls `columns.pop()` for each key, in C.
     columns.reverse()
-    given = combine(some, map(list.pop, repeat(columns, len(columns))))
+    values_of_each_key = map(list.pop, repeat(columns, len(columns)))
+    given = combine(some, values_of_each_key)
     if not isinstance(given, OnePairEach) and set(map(len, given)) <= {1}:
         pairs = list(chain.from_iterable(given))
         _check_pairs(pairs)

@@ -6,7 +6,8 @@ For `read(files).map(f, threads=True, concurrency=200)`, on four slots or more::
     after   [read] -> [f, in 4 tasks at once, with 50 calls each] -> [write, in 16 tasks]
 
 Without this rule such a function has one share, which is slower and as safe (`mapreduce.concurrency`).
-`slicing.dealing` gives each share a task. Where it cannot, the step keeps its tasks.
+To *deal* is to distribute the rows anew, so that each share gets one task (`slicing.dealing`). Where that is
+impossible, the step keeps its tasks.
 
 Shell: lists inputs, and asks the engine for its slots.
 """
@@ -54,7 +55,8 @@ def apply(job: Job, facts: Facts) -> Job:
             continue
         tasks = _tasks_of(step, facts)
         deals = may_add_steps and can_deal(step) and _gains_by_dealing(job, name, calls[name], facts)
-        shares = _shares(step, calls[name], facts, None if deals else tasks or 1)
+        known_tasks = tasks or 1  # if only the job can tell, count on one
+        shares = _shares(step, calls[name], facts, known_tasks, deals=deals)
         shared = _with_shares(step, shares, joins_files=bool(calls[name].overlap) and not deals)
         if name == job.last_step and output_hides_borders(job, name, is_written=facts.is_written):
             tasks = 1  # the client gets the rows, and needs no parts
@@ -126,25 +128,33 @@ def _is_divided(step: Step, facts: Facts) -> bool:
     )
 
 
-def _shares(step: Step, call: Call, facts: Facts, tasks: int | None) -> int:
-    """Return a function's number of shares. `tasks` is None if each will get a task."""
+def _shares(step: Step, call: Call, facts: Facts, tasks: int, *, deals: bool) -> int:
+    """Return a function's number of shares. Unless the step `deals`, only its `tasks` can use them."""
     engine = facts.session.engine
-    slots = _slots(facts)
-    if call.concurrency and not call.overlap:
-        if text := few_slots_warning(call.concurrency, slots, ""):
-            warn(text)
-        slots = min(slots or call.concurrency, call.concurrency)
-    if engine.is_local and not call.overlap:  # its workers take turns, so an idle share is not lost
+    slots = _slots(facts) if call.overlap else _slots_within_concurrency(call, facts)
+    if engine.is_local and not call.overlap:  # its workers have one rate limiter, so no share is lost
         return slots
-    if tasks is not None and call.overlap:  # dividing its tasks leaves calls idle for a while
-        slots = min(slots, tasks // TASKS_PER_SHARE)
-    elif tasks is not None and not _is_divided(step, facts):
-        slots = min(slots, tasks)
+    if deals:  # each share gets a task
+        attempts = slots
+    elif call.overlap:  # dividing its tasks leaves calls idle for a while
+        attempts = min(slots, tasks // TASKS_PER_SHARE)
+    else:
+        attempts = slots if _is_divided(step, facts) else min(slots, tasks)
     if call.per_minute and not engine.is_local:
-        slots = shares_of_rate(call.per_minute, slots, is_bounded=bool(call.concurrency))
+        attempts = shares_of_rate(call.per_minute, attempts, is_bounded=bool(call.concurrency))
     if not call.overlap:
+        return attempts
+    return shares_of_calls(call.in_flight, attempts, engine.peers_for_ranges())
+
+
+def _slots_within_concurrency(call: Call, facts: Facts) -> int:
+    """Return the slots that a function with one call at a time may use."""
+    slots = _slots(facts)
+    if not call.concurrency:
         return slots
-    return shares_of_calls(call.in_flight, slots, engine.peers_for_ranges())
+    if text := few_slots_warning(call.concurrency, slots, ""):
+        warn(text)
+    return min(slots or call.concurrency, call.concurrency)
 
 
 def _with_shares(step: Step, shares: int, *, joins_files: bool) -> Step:
