@@ -25,7 +25,8 @@ PACKAGES = ("membership", "mapreduce", "p2p")
 
 def pictured_layers() -> list[str]:
     """Return the folders in the picture of architecture.md from the top; `a.*` is the files of `a`."""
-    picture = (ROOT / "docs/internals/architecture.md").read_text("utf-8").split("```")[1]
+    page = (ROOT / "docs/internals/architecture.md").read_text("utf-8")
+    picture = page.split("## Layers")[1].split("```")[1]
     layers = []
     package = ""
     for line in picture.splitlines()[2:]:

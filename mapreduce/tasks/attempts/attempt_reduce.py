@@ -56,7 +56,7 @@ class AttemptReduce(AttemptOutput):
         cores: Cores | None,
     ) -> None:
         super().__init__(job, setup, order, shared, tell)
-        self._cores = cores
+        self._cores = cores  # It lends idle cores; None keeps the attempt on one.
         # A slow reducer may use idle cores.
         self._may_fork = cores is not None and not limit_of_reduces(self._planned_step)
         # The progress is measured against this size.

@@ -49,7 +49,7 @@ class Try:
         input_path: If it is None, `part_path` answers for it.
         listed: These are the reasons that it has given to `task.report_skipped`.
         is_cancelled: It was still running when `Loop.cancel` took effect.
-        ended: Its runner puts it into this queue when it is over.
+        ended: It goes into this queue when it is over.
         attempt: It has this `task.attempt`.
         part_path: It returns `task.input_path` if `input_path` is None.
         began_at: It was started at this time.

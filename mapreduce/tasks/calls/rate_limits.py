@@ -7,7 +7,7 @@ Why a job keeps its rate
 ------------------------
 1. *On one machine, starts are spaced for the job's whole rate.* Its processes share a file with the next
    start. That is all that a job on one machine needs, so there a single attempt can use the whole rate.
-2. *On several machines, each attempt also keeps to its *share** (`mapreduce.concurrency`). A share is rounded
+2. *On several machines, each attempt also keeps to its share* (`mapreduce.concurrency`). A share is rounded
    down, since three shares of 3 1/3 could start twelve calls in one minute.
 3. *A share passes on without a burst.* The attempt that had it may have just started a call, so an attempt
    begins with a whole interval. So does a job, since an action such as `take` runs several in a row.

@@ -216,7 +216,7 @@ class Window:
         self._doubted: list[_Call] = []  # These calls wait for a witness.
         # It has the SHARING calls, by each key of the cache that another call is computing.
         self._sharing: dict[bytes, list[_Call]] = {}
-        self._ended: SimpleQueue[Try] = SimpleQueue()  # The runners put finished tries here.
+        self._ended: SimpleQueue[Try] = SimpleQueue()  # Finished tries arrive here.
         # They are the latest start and the latest end of a success.
         self._good_from = self._good_until = -inf
         # `_owes_witness`: one more call may be read, although the window is full.

@@ -6,7 +6,7 @@ preferred worker. A *backup* is a second attempt of a slow task.
 Tasks are granted in this order: those that a claim names, those that were returned, the worker's own, then
 other workers'. A task whose input is stored on peers stays with them unless fetching it pays. Other workers
 leave a part's home `local_wait_s` to claim its task. Workers with a free slot come before those that would
-queue the task. The last tasks go to the fastest . A reduce task moves only to a peer that is sent its
+queue the task. The last tasks go to the fastest. A reduce task moves only to a peer that is sent its
 partition.
 
 When no task waits and a slot is free, queued attempts are revoked, and slow tasks are backed up. The first
