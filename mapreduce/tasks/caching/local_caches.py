@@ -32,7 +32,7 @@ from mapreduce.tasks.caching.result_tables import (
     version_in_name,
     write_table,
 )
-from mapreduce.tasks.caching.turns import turn
+from mapreduce.tasks.caching.work_locks import work_lock
 
 __all__ = ["DAMAGED", "LocalCaches", "folder_name", "grouped", "has_room", "version_of_log", "write_tables"]
 
@@ -93,7 +93,7 @@ class LocalCaches:
             yield self._folder(name)
 
     def add_table(self, name: str, source: str) -> None:
-        """Copy a table into a cache, under its own name. The lock keeps a sealer from removing its half."""
+        """Copy a table into a cache, under its own name. The lock protects the partial copy from sealing."""
         with self.opened(name) as folder, self._locked(name, "sealer", fcntl.LOCK_EX), self._explained():
             target = os.path.join(folder, os.path.basename(source))
             with open(source, "rb") as table, open(target + UNFINISHED, "wb") as copy:
@@ -124,14 +124,14 @@ class LocalCaches:
                     found += first_results(entries, version, count - len(found), without)
         return found
 
-    def turn(
+    def after_same_work(
         self,
         work: str,
         job_name: str,  # noqa: ARG002  # here a job ends with its process
         on_wait: Callable[[str], object],
     ) -> AbstractContextManager[None]:
-        """See `mapreduce.tasks.caching.turns`."""
-        return turn(os.path.join(self._root, f"{work}.turn"), on_wait)
+        """See `mapreduce.tasks.caching.work_locks`."""
+        return work_lock(os.path.join(self._root, f"{work}.turn"), on_wait)
 
     def remove(self, name: str) -> None:
         """Remove a cache, or raise `UsageError` if a run uses it."""
@@ -210,7 +210,7 @@ def version_of_log(path: str) -> bytes | None:
 def write_tables(folder: str, logs: Iterable[LogReader]) -> list[str]:
     """Write what is new in the logs of one version, as a table for each version, and return their paths.
 
-    Such logs have only small entries of other versions, which hide replaced results. Their tables come last.
+    Such logs have only tombstones of other versions. Their tables come last.
     """
     others: list[Entry] = []
 

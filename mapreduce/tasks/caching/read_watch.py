@@ -2,18 +2,19 @@
 
 Theory
 ------
-The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its scope. A use counts
+The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its `Scope`. A use counts
 
 - for all caches, while the job is loaded or its initializer runs, and within a function that has
   `functools.cache`: any function may get what those have built;
 - for one cache, while one of its calls runs, or its class is built;
 - otherwise for none, so the function that parses a stored answer may read what it likes.
 
-Left out are keys, the files of the machine and of installed packages, side files, what was written since the
-job began, and a file that only one row names. If a peer lacks a row's file, its folder is noted instead.
-So it is for a missing word of a command line, which may be a key rather than a path.
+Left out are API keys, the files of the machine and of installed packages, side files, what was written since
+the job began, and a file that only one row names. If a peer lacks a row's file, its folder is noted instead.
+So it is for a missing word of a command line, which may be an API key rather than a path.
 
-Each name costs a few looks at the stack, and only so many are looked at. So a call costs as much as ever.
+Each name costs a few inspections of the stack, and only so many names are inspected. So a call costs as much
+as ever.
 
 Shell: listens to this process, and looks at files.
 """
@@ -53,8 +54,8 @@ from mapreduce.tasks.shared_folder import current_folder
 __all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
 
 MAX_NOTED = 32  # files, or variables of one origin, for each cache
-MAX_NAMES = 10_000  # of paths and variables that are looked at, for each cache
-MAX_LOOKS = 4  # at one of them, since a library may ask first
+MAX_NAMES = 10_000  # of paths and variables that are inspected, for each cache
+MAX_INSPECTIONS = 4  # of one of them, since a library may ask first
 MAX_LISTINGS = 64  # of the environment
 MAX_USES = 1_000  # so many files are compared with the rows in flight
 _ALL_CACHES = ""
@@ -92,7 +93,7 @@ class CallReads:
         self.has_news = True
 
     def takes(self, kind: str, name: str, origin: str) -> bool:
-        """Whether a use is news, and there is room for its note."""
+        """Whether a use is new, and there is room for its note."""
         earlier = self.found.get((kind, name))
         if earlier is not None and (earlier.origin, origin) not in _CLOSER_ORIGINS:
             return False
@@ -109,19 +110,25 @@ class ReadWatch:
 
     def __init__(self, code: Code | None = None) -> None:
         self.is_setting_up = False
+        # It lacks the user's files and variables.
         self._is_on_peer = code is not None and code.environment.is_elsewhere
-        self._sent = dict(code.environment.variables) if code else {}
+        self._sent = dict(code.environment.variables) if code else {}  # The client has sent these variables.
+        # On a peer, the job's code lies there.
         self._code_folder = code.sys_path[0] if code and self._is_on_peer else ""
+        # The client has that code there.
         self._script_folder = dict(code.origins).get("", "") if code else ""
-        self._project = current_directory() or os.sep
-        self._began_s = time.time()
-        self._caches = {_ALL_CACHES: CallReads()}
-        self._looks: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(Counter)  # by running caches
-        self._uses = 0
-        self._named_by: dict[str, set[bytes]] = {}  # the keys of the rows that have named each file
-        self._observer = Observer(self)
-        self._heard = self._observer.handlers()
-        self._users: list[CallReads] = []  # of the last variable
+        self._project = current_directory() or os.sep  # Paths below it are noted as relative ones.
+        self._began_s = time.time()  # A file that is younger was written by the job.
+        self._caches = {_ALL_CACHES: CallReads()}  # It has what was found, by the cache's name.
+        # It counts how often each name was inspected, by the caches whose calls were running.
+        self._inspections: defaultdict[tuple[str, ...], Counter[str]] = defaultdict(
+            Counter
+        )  # by running caches
+        self._uses = 0  # So many uses of files have been compared with the rows.
+        self._named_by: dict[str, set[bytes]] = {}  # It has the keys of the rows that have named each file.
+        self._observer = Observer(self)  # It says what the process uses.
+        self._heard = self._observer.handlers()  # They are the observer's hooks, by event.
+        self._users: list[CallReads] = []  # The last variable was read for these caches.
 
     @staticmethod
     def current() -> ReadWatch:
@@ -133,7 +140,7 @@ class ReadWatch:
         return watch
 
     def handlers(self) -> Mapping[str, Any]:
-        """Return the probes for `hooks.listening`."""
+        """Return the hooks for `hooks.listening`."""
         others = {event: one for event, one in self._heard.items() if event != "module"}
         return others | {
             "variable": self._on_variable,
@@ -142,7 +149,7 @@ class ReadWatch:
         }
 
     def of_cache(self, name: str) -> CallReads:
-        """Return the part of one cache."""
+        """Return what was found for one cache."""
         return self._caches.setdefault(name, CallReads())
 
     def news(self, own: CallReads, version: bytes) -> list[Read]:
@@ -158,7 +165,7 @@ class ReadWatch:
             ]
 
     def _on_variable(self, name: str, is_listed: bool) -> None:
-        if is_listed or not isinstance(name, str) or not self._deserves_look(name):
+        if is_listed or not isinstance(name, str) or not self._may_inspect(name):
             return
         if users := self._current_users():
             if users != self._users:  # the observer tells each variable once
@@ -168,7 +175,7 @@ class ReadWatch:
 
     def _on_variables(self, is_copy: bool) -> None:
         # Each class of settings lists them a few times.
-        if not is_copy and self._deserves_look("=", MAX_LISTINGS) and self._current_users():
+        if not is_copy and self._may_inspect("=", MAX_LISTINGS) and self._current_users():
             self._heard["variables"](is_copy)
 
     def _on_variable_set(self, name: str) -> None:
@@ -183,17 +190,17 @@ class ReadWatch:
                 user.found[VARIABLE, name] = _Found(state_of_variable(name, os.environ.get(name)), PEER)
                 self._tell_all()
 
-    def _deserves_look(self, name: str, most: int = MAX_LOOKS) -> bool:
+    def _may_inspect(self, name: str, most: int = MAX_INSPECTIONS) -> bool:
         if self.is_setting_up:
             return True
-        looks = self._current_looks()
-        if looks[name] >= most or len(looks) >= MAX_NAMES:
+        inspections = self._current_inspections()
+        if inspections[name] >= most or len(inspections) >= MAX_NAMES:
             return False
-        looks[name] += 1
+        inspections[name] += 1
         return True
 
-    def _current_looks(self) -> Counter[str]:
-        return self._looks[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
+    def _current_inspections(self) -> Counter[str]:
+        return self._inspections[tuple([cache for cache, one in list(self._caches.items()) if one.rows])]
 
     def _current_users(self) -> list[CallReads]:
         if self.is_setting_up or _is_in_getter(sys._getframe()):
@@ -247,7 +254,7 @@ class ReadWatch:
             with suppress(OSError):  # the task may have removed its current directory
                 self._note_write(self._on_client(path)[0])
             return False
-        return self._uses < MAX_USES and self._deserves_look(path) and bool(self._current_users())
+        return self._uses < MAX_USES and self._may_inspect(path) and bool(self._current_users())
 
     def use(self, use: PathUse, *, is_word: bool = False) -> None:
         """See `Scope.use`. With `is_word`, the path is a guess from a command line."""
@@ -311,7 +318,7 @@ class ReadWatch:
         naming = {key for key, row in rows.items() if is_named_by([row], path)}
         if not naming:
             return False
-        self._current_looks().pop(path, None)  # they are for the next row
+        self._current_inspections().pop(path, None)  # they are for the next row
         self._named_by[path] = naming | self._named_by.get(path, set())
         return len(self._named_by[path]) == 1
 

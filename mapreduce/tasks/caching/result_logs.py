@@ -79,6 +79,7 @@ class LogReader:
     Attributes:
         offset: The next reading begins here.
         is_damaged: Some bytes were skipped.
+        path: The log lies there.
     """
 
     def __init__(self, path: str, offset: int = 0) -> None:
@@ -147,7 +148,7 @@ def _locked(path: str, flags: int = 0) -> int | None:
 
 @contextmanager
 def claimed(path: str) -> Iterator[bool]:
-    """Say whether a log is at rest. If so, nothing is appended to it within the block."""
+    """Say whether a log has no writer. If so, nothing is appended to it within the block."""
     descriptor = _locked(path)
     try:
         yield descriptor is not None
@@ -171,31 +172,34 @@ class LogWriter:
 
     Args:
         ingredients: Each log begins with this entry.
+
+    Attributes:
+        path: It is that of the current log, or "" if the next append begins a new one.
     """
 
     def __init__(self, folder: str, ingredients: Entry) -> None:
-        self._folder = folder
+        self._folder = folder  # Its logs lie there.
         self._ingredients = ingredients
-        self._descriptor: int | None = None
-        self._syncer: RestingThread | None = None
-        self._is_resting = threading.Event()
-        self._sync_error: OSError | None = None
+        self._descriptor: int | None = None  # It is open and locked, or None while the log may be sealed.
+        self._syncer: RestingThread | None = None  # It syncs the log every `SYNC_AFTER_S`.
+        self._is_released = threading.Event()  # It tells that thread to end.
+        self._sync_error: OSError | None = None  # That thread has met it, and `release` raises it.
         self.path = ""
 
     def open(self) -> int:
         """Be ready to append, and return the log's descriptor."""
         if self._sync_error is not None:
-            self.rest()
+            self.release()
         if self._descriptor is not None:
             return self._descriptor
         descriptor = _locked(self.path) if self.path else None
         is_new = descriptor is None
-        while descriptor is None:  # repeats only if a sealer has taken the empty file
+        while descriptor is None:  # repeats only if sealing has taken the empty file
             make_folder(self._folder)
             self.path = os.path.join(self._folder, os.urandom(12).hex() + LOG)
             descriptor = _locked(self.path, os.O_CREAT | os.O_EXCL)
         self._descriptor = descriptor
-        self._is_resting.clear()
+        self._is_released.clear()
         syncer = RestingThread("ringreduce-cache", self._sync_regularly, descriptor)
         syncer.start()
         syncer.unlist()
@@ -214,15 +218,15 @@ class LogWriter:
                 data = data[os.write(descriptor, data) :]
         except BaseException:
             self.path = ""  # a torn frame would swallow those after it
-            self.rest()
+            self.release()
             raise
 
-    def rest(self) -> None:
+    def release(self) -> None:
         """Sync the log, and let it be sealed."""
         descriptor, self._descriptor = self._descriptor, None
         if descriptor is None:
             return
-        self._is_resting.set()
+        self._is_released.set()
         if self._syncer is not None:
             self._syncer.join()
         error, self._sync_error = self._sync_error, None
@@ -236,7 +240,7 @@ class LogWriter:
 
     def _sync_regularly(self, descriptor: int) -> None:
         try:
-            while not self._is_resting.wait(SYNC_AFTER_S):
+            while not self._is_released.wait(SYNC_AFTER_S):
                 durable.sync(descriptor)
         except OSError as error:
             self._sync_error = error

@@ -45,15 +45,15 @@ def row_key(row: object, method: str) -> bytes:
     try:
         text = f"{method}:{_WRITERS.get(type(row), _object)(row)}"
     except _NoKey as error:
-        raise _refusal(method, str(error)) from None
+        raise _no_key_error(method, str(error)) from None
     except RecursionError:
-        raise _refusal(method, "a value that contains itself or is nested too deeply") from None
+        raise _no_key_error(method, "a value that contains itself or is nested too deeply") from None
     digest = _new_digest()
     digest.update(text.encode("utf-8", "surrogatepass"))
     return digest.digest()
 
 
-def _refusal(method: str, value: str) -> JobDefinitionError:
+def _no_key_error(method: str, value: str) -> JobDefinitionError:
     error = JobDefinitionError(
         f"{method}(cache=...) cannot recognize a row with {value} in a later run. Pass strings, bytes, "
         "numbers, dates or arrays, also in dicts, lists, tuples or dataclasses, and build other objects "
@@ -115,7 +115,7 @@ _WRITERS: dict[type, Callable[[Any], str]] = {
 }
 
 
-# -- objects: a name, and some parts -------------------------------------------------------------------
+# -- objects: a name, and some values ------------------------------------------------------------------
 
 
 def _object(value: Any) -> str:
@@ -168,7 +168,7 @@ def _array(array: Any) -> tuple[object, ...]:
 
 
 def _time(value: Any) -> tuple[object, ...]:
-    """Return the parts of a time. Its zone counts by name, since readers take whichever library is there."""
+    """Return the values of a time. Its zone counts by name, since readers take whichever library is there."""
     zone = value.tzinfo
     names = (getattr(zone, name, None) for name in ("key", "zone", "_filename"))  # zoneinfo, pytz, dateutil
     return value.isoformat(), value.fold, next(filter(None, names), None) or value.tzname()

@@ -35,7 +35,12 @@ _unauthorized: dict[str, int] = {}
 
 
 class GivenUp(Exception):
-    """A call has failed for good, with this error and answer."""
+    """A call has failed for good, with this error and answer.
+
+    Attributes:
+        error: The last try has raised it.
+        status: It is the HTTP status in that error, or 0.
+    """
 
     def __init__(self, error: BaseException, answer: Answer | None = None) -> None:
         super().__init__()
@@ -47,10 +52,11 @@ class Fallback:
     """The fallback of one function in one attempt."""
 
     def __init__(self, call: Call, caller: Caller) -> None:
-        self._call = call
-        self._caller = caller
+        self._call = call  # It has the user's function and fallback.
+        self._caller = caller  # It is that of the attempt.
+        # These counters count the rows that have fallen back, and say that some row has a result.
         self._fallen, self._results = counter_names(
-            task.step, caller.setup.mapper, caller.place_of(call), call.place
+            task.step, caller.setup.mapper, caller.index_of(call), call.place
         )
         if self._fallen not in _unauthorized:
             _unauthorized[self._fallen] = 0
@@ -116,7 +122,7 @@ class Fallback:
                 given_up.error,
             )
         with caller.outside():
-            if not caller.is_first_with(f"fell back {caller.place_of(self._call)}"):
+            if not caller.is_first_with(f"fell back {caller.index_of(self._call)}"):
                 return
         text = (
             f"{place} has failed for good at {caller.position()}, and {outcome}: {error_line(given_up.error)}"

@@ -3,18 +3,14 @@
 A worker asks the leader for tasks with a *claim*, and gets them in a *grant*. A task's *home* is its
 preferred worker. A *backup* is a second attempt of a slow task.
 
-`mapreduce.engines.ring.leader.suitability` says which workers may have a task at all, and
-`mapreduce.engines.ring.leader.permits` how many attempts may run at once.
-
 Tasks are granted in this order: those that a claim names, those that were returned, the worker's own, then
-other workers' (`mapreduce.engines.protocol.task_pool`). A task whose input is stored on peers stays with them
-unless fetching it pays (`mapreduce.engines.ring.leader.locality`). Other workers leave a part's home
-`local_wait_s` to claim its task. Workers with a free slot come before those that would queue the task. The
-last tasks go to the fastest (`mapreduce.engines.ring.leader.paces`). Reduce tasks move by invitation
-(`mapreduce.engines.ring.leader.reducers`).
+other workers'. A task whose input is stored on peers stays with them unless fetching it pays. Other workers
+leave a part's home `local_wait_s` to claim its task. Workers with a free slot come before those that would
+queue the task. The last tasks go to the fastest. A reduce task moves only to a peer that is sent its
+partition.
 
-When no task waits and a slot is free, `mapreduce.engines.ring.leader.stragglers` chooses queued attempts to
-revoke and slow tasks to back up. The first attempt to finish wins.
+When no task waits and a slot is free, queued attempts are revoked, and slow tasks are backed up. The first
+attempt to finish wins.
 """
 
 from __future__ import annotations
@@ -67,6 +63,7 @@ class Grants:
     Attributes:
         suspects: Several peers have crashed while holding these tasks, so they are granted first; see
             `mapreduce.engines.ring.leader.peer_deaths`.
+        has_backups: Slow tasks may get a second attempt.
     """
 
     def __init__(
@@ -87,23 +84,26 @@ class Grants:
     ) -> None:
         self.has_backups = has_backups
         self.suspects: tuple[int, ...] = ()
-        self._stage = stage
-        self._inputs = inputs
-        self._suitability = suitability
-        self._fragments = fragments
-        self._locality = suitability.locality
-        self._reducers = suitability.reducers
-        self._streak = suitability.streak
-        self._permits = permits
-        self._pool = pool
-        self._peers = peers
-        self._tracker = tracker
-        self._counts = counts
-        self._config = config
+        self._stage = stage  # Its tasks are granted.
+        self._inputs = inputs  # They say what each task reads.
+        self._suitability = suitability  # It says which workers may have a task.
+        self._fragments = fragments  # It grants the rows of divided tasks.
+        self._locality = suitability.locality  # It says whether an input is near enough.
+        self._reducers = suitability.reducers  # It moves reduce tasks.
+        self._streak = suitability.streak  # It follows failures in succession.
+        self._permits = permits  # They limit the attempts that run at once.
+        self._pool = pool  # It has the state of each task and attempt.
+        self._peers = peers  # They have each worker's latest claim.
+        self._tracker = tracker  # It knows who holds the earlier outputs.
+        self._counts = counts  # They go into the job's report and trace.
+        self._config = config  # It has the waits and limits.
+        # It finds slow tasks.
         self._stragglers = Stragglers(pool, peers, suitability.may_run, self._locality, config)
-        self._paces = Paces(peers, config, now)
+        self._paces = Paces(peers, config, now)  # It knows how fast each worker is.
+        # Until the first time, tasks wait for their homes. Until the second, the first permits are spread
+        # over the workers.
         self._steal_at = self._spread_until = -inf
-        self._claimed: dict[NodeId, set[int]] = {}
+        self._claimed: dict[NodeId, set[int]] = {}  # The trace has these claims already, by worker.
         self.begin([], now)
 
     @property
