@@ -196,6 +196,7 @@ if LEVEL >= 32:  # since 0.13.0
     JOBS["wide"] = Job(steps={"only": _WIDE})
 
 if LEVEL >= 33:  # since 0.14.0
+    from mapreduce.interfaces.datasets import verb_functions as _verbs
     from mapreduce.steps.operations import Top
 
     _NOTED = replace(_EDITED, stored_notes=3, refused_tags=(b"tag!",), warning="a warning")
@@ -204,6 +205,9 @@ if LEVEL >= 33:  # since 0.14.0
     (_TOP,) = steps.top(3, "a").steps.values()
     assert isinstance(_TOP.operation, Top)
     _RANKED = replace(_TOP, operation=replace(_TOP.operation, ties=("b",)), may_shrink=True)
+    _OF_PAIRS = (_verbs.OfValue(Call("map", str)), _verbs.key_of_pair, _verbs.values_of_pairs)
+    _VERBS = tuple(Stage(Call("map", one)) for one in (*_OF_PAIRS, _verbs.as_column, _verbs.with_one))
+    JOBS["verbs"] = Job(steps={"only": Step(mapper=Chain(_VERBS))})
     JOBS["fallback"] = Job(steps={"only": _EXACT})
     JOBS["merging"] = Job(steps={"only": replace(_JOIN, may_merge=True)})
     JOBS["ranked"] = Job(steps={"only": _RANKED})
