@@ -19,7 +19,8 @@ A run that sends what was lacking *mends* that for its own input, and for all in
 were affected. A trial on a few rows thus leaves the others under these rules.
 
 Only the client knows that a run has failed, so it notes that afterwards. If it dies first, the change gets
-its warning. A file that is missing here proves nothing: the script may have been started elsewhere.
+its warning. But an `UNNAMED` note, or one for which an earlier run has failed, gets none, and its results are
+reused. A file that is missing here proves nothing: the script may have been started elsewhere.
 
 Shell: looks at this machine's variables and files.
 """
