@@ -53,7 +53,7 @@ from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
 
-MAX_NOTED = 32  # files, or variables of one origin, for each cache
+MAX_NOTED = 32  # notes for each cache, of one kind (file or variable) and one origin (see `reads`)
 MAX_NAMES = 10_000  # of paths and variables that are inspected, for each cache
 MAX_INSPECTIONS = 4  # of one of them, since a library may ask first
 MAX_LISTINGS = 64  # of the environment

@@ -36,7 +36,7 @@ __all__ = [
 # The kinds.
 VARIABLE = "variable"
 FILE = "file"
-# The origins.
+# The origins, which say whose file or variable the worker had.
 USER = "user"  # the worker had the user's own
 PEER = "peer"  # it was not sent, so the peer had its own, or none
 LIBRARY = "library"  # likewise, but only a library has asked

@@ -99,7 +99,7 @@ class TapedRun(ABC):
         self.state = b""
         self._setup = setup  # It is fixed for the attempt.
         self._attempt = attempt  # It reads the rows, and hands the saves in.
-        self._tape = setup.tape  # It gets the results.
+        self._tape = setup.tape  # It records the result of each call.
         self._purity = purity  # It checks an undeclared function for state; None if no check is needed.
         self._multiple = setup.function.calls.multiple  # A call takes so many rows.
         self._saves = SavePoints(start)  # It knows where each save begins and ends.
