@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Sequence
 from functools import wraps
-from inspect import CO_VARKEYWORDS
+from inspect import CO_VARARGS, CO_VARKEYWORDS
 from types import FunctionType
 from typing import Any, TypeVar, cast
 
@@ -85,6 +85,12 @@ _ADVICE = (
     ("inplace", "", "use the dataset that it returns: a dataset never changes"),
     ("engine low_memory preservesPartitioning shuffle_method split_every", "", "leave it out"),
 )
+# {our function: the advice}, for options that Spark takes by position and that mean something else here.
+_ADVICE_FOR_POSITIONS = {
+    "items": "use per_task=, the number of values in each task",
+    "sample": "use sample(fraction, seed=…): no row is drawn twice",
+    "sort": "use reverse=True for ascending=False, and partitions= for the number of partitions",
+}
 
 
 def check_keywords(function: str, given: Iterable[str], known: Collection[str]) -> None:
@@ -105,16 +111,31 @@ def _hint(function: str, name: str, known: Collection[str]) -> str:
     return closest(name, known)
 
 
+def _hint_for_positions(function: str, keywords: Sequence[str], surplus: object) -> str:
+    if isinstance(surplus, str) and function in ("distinct", "group_by", "sort"):
+        return "give several columns as one list"
+    if function in _ADVICE_FOR_POSITIONS:
+        return _ADVICE_FOR_POSITIONS[function]
+    if list(keywords) == ["partitions"] and isinstance(surplus, int):
+        return "use partitions= for the number of partitions"
+    return "name the others: " + ", ".join(f"{name}=" for name in keywords)
+
+
 def with_hints(function: F, options: Iterable[str] = ()) -> F:
-    """Return a function that calls `check_keywords` first. `options` are those that its `**` takes."""
+    """Return a function that checks its arguments first. `options` are the keywords that its `**` takes."""
     code = function.__code__
-    known = set(code.co_varnames[: code.co_argcount + code.co_kwonlyargcount])
+    names = code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+    keyword_only = () if code.co_flags & CO_VARARGS else names[code.co_argcount :]
+    known = set(names)
     if code.co_flags & CO_VARKEYWORDS:
         known.update(options)
 
     @wraps(function)
     def checked(*arguments: Any, **keywords: Any) -> Any:
         check_keywords(function.__name__, keywords, known)
+        if keyword_only and len(arguments) > code.co_argcount:
+            hint = _hint_for_positions(function.__name__, keyword_only, arguments[code.co_argcount])
+            raise TypeError(f"{function.__name__}() got too many positional arguments; {hint}")
         return function(*arguments, **keywords)
 
     return cast("F", checked)

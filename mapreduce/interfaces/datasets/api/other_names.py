@@ -48,7 +48,9 @@ _NAMES_OF_ADVICE = {
     "`filter(lambda row: None not in row.values())`": "drop_nulls",
     "`filter(lambda row: all(value is not None and value == value for value in row.values()))`": "dropna",
     "`take(n)` or `limit(n)` for the first rows": "iloc",
-    "`sort(key, reverse=…)`, in which None is least": "order_by orderBy sort_values sortBy",
+    "`sort(key, reverse=…)`, in which None is least; reverse is the opposite of ascending": (
+        "order_by orderBy sort_values sortBy"
+    ),
     "`distinct(key)`": "drop_duplicates dropDuplicates unique",
     "`aggregate({'total': ('sum', column)}, by=…)`, or `group_by(key)` for the rows": "agg groupby groupBy",
     "`aggregate({'count': 'count'}, by=column)`, which counts None too": "value_counts",
@@ -70,7 +72,7 @@ _NAMES_OF_ADVICE = {
         "iter_rows iterrows itertuples to_dict to_dicts to_list tolist toLocalIterator"
     ),
     "`to_pandas()`": "to_dataframe toDF toPandas",
-    "`collect()`, or `to_pandas()`": "compute",
+    "`collect()`, or `to_pandas()`; totals such as mean() need neither": "compute",
     "`map(lambda key, value: value)` for pairs, or `to_pandas().values`": "values",
     "`write_csv(path)`, which writes a folder": "to_csv",
     "`write_json(path)`, which writes a folder with a line for each row": "to_json",
@@ -105,7 +107,7 @@ _NAMES_OF_ADVICE = {
     "`map(…)` to partial results, then `reduce(f)`": "reduction treeAggregate",
     "`bool(dataset.filter(bool).take(1))`": "any",
     "`not dataset.filter(operator.not_).take(1)`": "all",
-    "`sort(lambda pair: pair[0])`": "sortByKey",
+    "`sort(lambda pair: pair[0], reverse=…)`; reverse is the opposite of ascending": "sortByKey",
     "`sort(key).take(n)`": "takeOrdered",
     "`sort(key, reverse=True).take(n)`": "topk",
     "`sample(fraction, seed=…)`": "random_sample",
@@ -144,12 +146,13 @@ _FUNCTIONS_OF_ADVICE = {
     "a global, which travels with your function, or `join(other, broadcast=True)`": "broadcast",
     "`rr.items(values)`": "from_sequence parallelize",
     "`rr.items(values)`, with a dict for each row": "createDataFrame",
-    "`rr.read(paths)`, or `rr.read(paths, rr.Text(delimiter=…))`; rows have no line ends": (
-        "read_text textFile"
-    ),
+    "`rr.read(paths)`, or `rr.read(paths, rr.Text(delimiter=…))`; rows have no line ends, and "
+    "split_bytes= replaces minPartitions": "read_text textFile",
     "`rr.read(paths, rr.WholeFile('utf-8'), with_path=True)`": "wholeTextFiles",
     "`rr.read(paths, rr.WholeFile(), with_path=True)`": "binaryFiles",
-    "`rr.session(…)`": "SparkContext SparkSession",
+    "`rr.session(…)`, which is optional; datasets begin with rr.read or rr.items": (
+        "SparkConf SparkContext SparkSession"
+    ),
 }
 
 

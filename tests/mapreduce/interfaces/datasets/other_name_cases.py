@@ -274,7 +274,10 @@ OF_ROWS = [
          f=operator.add),
     *(case(function.__name__, "bag: dataset.NAME()", rows, function(rows))
       for function in (any, all) for rows in ([], [0, 0], [0, 2], [1, 2])),
-    case("sortByKey", "rdd: dataset.sortByKey()", PAIRS, [("a", 1), ("b", 2), ("b", 3)]),
+    case("sortByKey", "rdd: dataset.sortByKey()", PAIRS, [("a", 1), ("b", 2), ("b", 3)],
+         "dataset.sort(lambda pair: pair[0], reverse=False)"),
+    case("sortByKey", "rdd: dataset.sortByKey(False)", PAIRS[:2], [("b", 2), ("a", 1)],
+         "dataset.sort(lambda pair: pair[0], reverse=True)"),
     case("takeOrdered", "rdd: dataset.takeOrdered(n, key)", NUMBERS, [5, 3], n=2, key=operator.neg),
     case("topk", "bag: dataset.topk(n, key)", NUMBERS, [1, 3], n=2, key=operator.neg),
     case("random_sample", "bag: 150 < len(set(dataset.NAME(fraction, 1))) < 250", range(1000), True,
@@ -329,7 +332,7 @@ OF_PACKAGE = [
     case("binaryFiles", "rdd: by_file(context.binaryFiles(folder + paths))", [],
          {"a.txt": b"one\ntwo\n", "b.txt": b"three\n"},
          "by_file(rr.read(paths, rr.WholeFile(), with_path=True))", **FILES),
-    case("SparkContext SparkSession", "rdd: spark.range(3).count()", [], 3,
+    case("SparkConf SparkContext SparkSession", "rdd: spark.range(3).count()", [], 3,
          "with rr.session(inline=True):\n    count = rr.items(range(3)).count()\ncount"),
 ]
 # fmt: on

@@ -52,3 +52,26 @@ def test_options_apply_to_the_step_of_their_function_alone(table, method):
 def test_a_keyword_of_another_library_gets_a_hint(call, hint):
     with pytest.raises(TypeError, match=f"unexpected keyword argument .*{hint}"):
         eval(call, {"rr": rr, "rows": rr.items([])})
+
+
+@pytest.mark.parametrize(
+    ("call", "message"),
+    [
+        ("rows.sort(abs, False)", "use reverse=True for ascending=False, and partitions= for"),
+        ("rows.reduce_by_key(max, 2)", "use partitions= for the number of partitions"),
+        ("rows.group_by_key(2)", "use partitions= for the number of partitions"),
+        ("rows.join(rows, 'id', 'left')", "name the others: right_on=, how=, broadcast=, partitions=$"),
+        ("rows.sort('day', 'shop')", "give several columns as one list"),
+        ("rows.group_by('day', 'shop')", "give several columns as one list"),
+        ("rr.items([], 2)", "use per_task=, the number of values in each task"),
+        ("rows.sample(False, 0.5)", r"use sample\(fraction, seed=…\)"),
+    ],
+)
+def test_an_option_that_another_library_takes_by_position_gets_a_hint(call, message):
+    with pytest.raises(TypeError, match=f"got too many positional arguments; {message}"):
+        eval(call, {"rr": rr, "rows": rr.items([])})
+
+
+def test_a_method_takes_any_number_of_arguments_if_its_signature_says_so():
+    rows = rr.items([1])
+    assert rows.union(rows, rows).count() == 3
