@@ -59,9 +59,10 @@ def _check_field_types(where: str, step: Step) -> None:
     if not isinstance(step.after, tuple | list) or not all(isinstance(before, str) for before in step.after):
         raise JobDefinitionError(f"{where}: after={step.after!r}; write the names of steps as a tuple")
     if step.reader is not None and (isinstance(step.reader, type) or not hasattr(step.reader, "batches")):
+        of_spark = "; split_bytes= sets the size of each task" if isinstance(step.reader, int) else ""
         raise JobDefinitionError(
             f"{where}: the reader is {step.reader!r}; it must be a reader such as Text(), or a function "
-            "marked with @reader"
+            f"marked with @reader{of_spark}"
         )
 
 

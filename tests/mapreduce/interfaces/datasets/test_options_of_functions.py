@@ -75,3 +75,8 @@ def test_an_option_that_another_library_takes_by_position_gets_a_hint(call, mess
 def test_a_method_takes_any_number_of_arguments_if_its_signature_says_so():
     rows = rr.items([1])
     assert rows.union(rows, rows).count() == 3
+
+
+def test_a_number_of_partitions_in_place_of_a_reader_leads_to_split_bytes() -> None:
+    with pytest.raises(rr.JobDefinitionError, match="split_bytes= sets the size"):
+        rr.read(__file__, 2).collect()  # type: ignore[call-overload]
