@@ -321,17 +321,17 @@ class _Child:
         """Run a task by the table of `passed_rows`. Return its packed report, and `ending_of` that."""
         assert self._state.setup is not None, "an order belongs to a step"
         step = self._state.setup.step
-        was_warm = passed.is_warm(step, order)
+        was_warm, had_rows = passed.is_warm(step, order), passed.has_passed_rows(step, order)
         began_at = monotonic()
         report = self._run_task(job, order)
         took_s = monotonic() - began_at
         ending = ending_of(report)
-        passed.note(step, order, is_whole=isinstance(ending, TaskDone) and ending.tape is None)
+        passed.note(self._state.setup, order, ending)
         stays = self._owns_process and not (job.fresh or is_out_of_memory(ending))
         if isinstance(ending, TaskDone) or not stays:
             return report, ending
         if passed.may_have_state(step, task_kind(order)):
-            if order.is_last_try and ending.is_at_first_row and not (was_warm or ending.is_spent):
+            if order.is_last_try and ending.is_at_first_row and not (had_rows or ending.is_spent):
                 report, second = self._attempt(job, passed, order)
                 return with_warning(report, step, ending), second
             ending.is_spent = True

@@ -59,7 +59,10 @@ class PassedRows:
 
     def __init__(self, job: Job) -> None:
         self._job = job
-        self._tasks: dict[tuple[str, str], dict[int, int]] = {}  # their attempts, by step and kind
+        # By step and kind, the attempt of each (work directory, task). A later job has another directory, and
+        # finds this one's code still loaded only if its session wants the state.
+        self._tasks: dict[tuple[str, str], dict[tuple[str, int], int]] = {}
+        self._with_rows: set[tuple[str, str]] = set()  # see `has_passed_rows`
         self._verdicts: dict[tuple[str, str], bool] = {}
 
     def may_have_state(self, step: str, kind: str) -> bool:
@@ -74,11 +77,18 @@ class PassedRows:
         """Whether the order's functions have run here, and so have loaded what they need."""
         return (step, task_kind(order)) in self._tasks
 
-    def note(self, step: str, order: Order, *, is_whole: bool) -> None:
-        """An order has run. With `is_whole`, it has given its task's output."""
-        tasks = self._tasks.setdefault((step, task_kind(order)), {})
-        if is_whole:
-            tasks[order.task] = order.attempt
+    def has_passed_rows(self, step: str, order: Order) -> bool:
+        """Whether they have surely got a row here. A reduce without keys or a map without output may not."""
+        return (step, task_kind(order)) in self._with_rows
+
+    def note(self, setup: StepSetup, order: Order, ending: TaskDone | TaskError) -> None:
+        """An order has run. Unless it has ended with a tape or an error, it has given its task's output."""
+        kind = task_kind(order)
+        tasks = self._tasks.setdefault((setup.step, kind), {})
+        if isinstance(ending, TaskDone) and ending.tape is None:
+            tasks[setup.work_dir, order.task] = order.attempt
+        if isinstance(ending, TaskError) or (ending.records_in if kind == "reduce" else ending.bytes_out):
+            self._with_rows.add((setup.step, kind))
 
     def would_show(self, setup: StepSetup, order: Order) -> bool:
         """Whether an order could see rows that count no more."""
@@ -86,7 +96,7 @@ class PassedRows:
             return False
         kind = task_kind(order)
         tasks = self._tasks.get((setup.step, kind), {})
-        is_spoiled = order.task in tasks or _is_any_discarded(setup, tasks.values())
+        is_spoiled = (setup.work_dir, order.task) in tasks or _is_any_discarded(setup, tasks.values())
         if is_spoiled and self.may_have_state(setup.step, kind):
             return True
         others = (stage for stage in self._tasks if stage != (setup.step, kind))

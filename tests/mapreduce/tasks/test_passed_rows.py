@@ -10,13 +10,14 @@ from functools import cache
 import pytest
 import ringreduce as rr
 
-from mapreduce.fragments import Fragment
+from mapreduce.fragments import Fragment, TapeExtent
 from mapreduce.tasks.child_pool import ChildDied
-from mapreduce.tasks.orders import SampleOrder, TaskDone, TaskError
+from mapreduce.tasks.orders import ReduceOrder, SampleOrder, TaskDone, TaskError
 from mapreduce.tasks.passed_rows import PassedRows
 from tests.mapreduce.tasks.test_executor import Pool
 
 pytestmark = pytest.mark.usefixtures("without_sampling")
+WHOLE = TaskDone(task=0, attempt=1)
 
 
 @pytest.fixture
@@ -71,23 +72,39 @@ def test_a_failed_attempt_ends_its_process_and_returns_the_orders_behind_it(plac
 def test_a_task_that_has_ended_with_a_tape_goes_on_in_its_process(place):
     with Pool(place, counting()) as pool:
         passed, order = PassedRows(pool.job), pool.order(0)
-        passed.note(pool.job.last_step, order, is_whole=False)
+        passed.note(pool.setup(), order, TaskDone(task=0, attempt=1, tape=TapeExtent(0, 1)))
         assert not passed.would_show(pool.setup(), order)
-        passed.note(pool.job.last_step, order, is_whole=True)
+        passed.note(pool.setup(), order, WHOLE)
         assert passed.would_show(pool.setup(), order)
+
+
+def test_a_later_job_that_finds_the_code_loaded_repeats_no_task(place):
+    with Pool(place, counting()) as pool:
+        passed, order = PassedRows(pool.job), pool.order(0)
+        passed.note(pool.setup(), order, WHOLE)
+        assert not passed.would_show(replace(pool.setup(), work_dir="another"), order)
+
+
+def test_an_empty_partition_does_not_count_as_a_run_of_the_reducer(place):
+    with Pool(place, counting()) as pool:
+        passed, order = PassedRows(pool.job), ReduceOrder(task=0, attempt=1, runs=(), out_path="")
+        passed.note(pool.setup(), order, replace(WHOLE, bytes_out=9))
+        assert not passed.has_passed_rows(pool.job.last_step, order)
+        passed.note(pool.setup(), order, replace(WHOLE, records_in=1))
+        assert passed.has_passed_rows(pool.job.last_step, order)
 
 
 def test_a_fragment_does_not_repeat_its_task(place):
     with Pool(place, counting()) as pool:
         passed, order = PassedRows(pool.job), pool.order(0)
-        passed.note(pool.job.last_step, order, is_whole=True)
+        passed.note(pool.setup(), order, WHOLE)
         assert not passed.would_show(pool.setup(), replace(order, fragment=Fragment(0, 1)))
 
 
 def test_a_process_without_state_may_repeat_a_task(place):
     with Pool(place, stateless) as pool:
         passed, order = PassedRows(pool.job), pool.order(0)
-        passed.note(pool.job.last_step, order, is_whole=True)
+        passed.note(pool.setup(), order, WHOLE)
         assert not passed.would_show(pool.setup(), order)
 
 
@@ -146,6 +163,13 @@ def test_a_last_attempt_that_fails_at_the_first_row_of_a_new_process_runs_again_
     (notice,) = done.notices
     assert seen_in([done]) == [3]
     assert ("in-0.txt, line 1" in notice, "twice" in notice, "divisible=True" in notice) == (True, True, True)
+
+
+def test_a_process_whose_tasks_have_had_no_rows_is_as_good_as_new(place):
+    with Pool(place, counting({("a", 1)})) as pool:
+        _, done = run(pool, pool.order(1, ""), pool.order(0, "a\n", is_last_try=True))
+    assert type(done) is TaskDone
+    assert "twice" in done.notices[0]
 
 
 @pytest.mark.parametrize(
