@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from types import TracebackType
 from typing import TYPE_CHECKING, Any
 
@@ -30,17 +30,15 @@ from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.records.values.columns import short_repr
 from mapreduce.system.plain_text import size_text
 from mapreduce.tasks.attempts.damaged_inputs import explained
+from mapreduce.tasks.attempts.error_lines import error_line, one_line, quietly
 from mapreduce.tasks.noticing.surroundings import hint
 from mapreduce.tasks.orders import AnyOrder, MapOrder, SampleOrder, TaskError
 
 if TYPE_CHECKING:
     from mapreduce.tasks.attempts.attempt import Attempt
 
-__all__ = ["NoTerminal", "describe", "error_line", "is_of_debugger", "no_debugger"]
+__all__ = ["NoTerminal", "describe", "is_of_debugger", "no_debugger"]
 
-# Of an exception that quotes half of its input, so much is shown.
-MAX_MESSAGE_CHARS = 500
-MAX_NAME_CHARS = 100
 MAX_LINE_CHARS = 1000
 # Our own messages name files and remedies, and are longer.
 MAX_TOLD_CHARS = 4000
@@ -88,7 +86,7 @@ def describe(
     cause = Cause.OTHER
     has_cause = False
     message = error_line(error)
-    where = _quietly(attempt.position) if attempt is not None else ""
+    where = quietly(attempt.position) if attempt is not None else ""
     if not inline and is_of_debugger(error):
         kind = TaskFailed.__name__
         message = f"{_place(users)}{NO_TERMINAL}"
@@ -97,9 +95,9 @@ def describe(
             error = explained(error, order.split)
         kind = _kind_of(error)
         cause = error.cause_code
-        message = _line(lambda: str(error), MAX_TOLD_CHARS)
+        message = one_line(lambda: str(error), MAX_TOLD_CHARS)
         if isinstance(error, BadKey) and attempt is not None:
-            line = _quietly(attempt.yield_line)
+            line = quietly(attempt.yield_line)
             if line:
                 message = f"{message}; yielded at {line}"
         if isinstance(error, TaskFailed) and error.__cause__ is not None:
@@ -130,16 +128,10 @@ def describe(
         kind=kind,
         message=message,
         position=where,
-        traceback=_quietly(lambda: _format(error, users)) if is_users else "",
+        traceback=quietly(lambda: _format(error, users)) if is_users else "",
         left_out=attempt.left_out if attempt is not None else [],
         cause=cause.value,
     )
-
-
-def error_line(error: BaseException) -> str:
-    """Return an error's class and message, on one short line."""
-    name = type(error).__name__[:MAX_NAME_CHARS]
-    return ": ".join(filter(None, (name, _line(lambda: str(error), MAX_MESSAGE_CHARS))))
 
 
 def _reader_needs_memory(error: InputNeedsMemory, memory_bytes: int) -> str:
@@ -179,21 +171,6 @@ def _place(users: TracebackType | None) -> str:
     return (
         f"{near_path(named[-1].tb_frame.f_code.co_filename)}, line {named[-1].tb_lineno}: " if named else ""
     )
-
-
-def _line(text: Callable[[], str], most_chars: int) -> str:
-    """Return a text of the user's on one line, half characters written out; "" if it fails."""
-    begin = _quietly(text)[: most_chars * 4].encode("utf-8", "backslashreplace").decode()
-    shown = " ".join(begin.split())
-    return shown if len(shown) <= most_chars else shown[: most_chars - 1] + "…"
-
-
-def _quietly(function: Callable[[], Any]) -> str:
-    """Return a text that only explains; failing to explain must not hide what is to be explained."""
-    try:
-        return str(function())
-    except Exception:
-        return ""
 
 
 def _users_part(trace: TracebackType | None) -> TracebackType | None:

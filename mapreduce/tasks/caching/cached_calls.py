@@ -37,7 +37,7 @@ from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.columns import short_repr
 from mapreduce.system.plain_text import counted
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.notes import SAMPLE, note
 from mapreduce.tasks.caching.read_watch import ReadWatch

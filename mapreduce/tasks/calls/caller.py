@@ -23,7 +23,7 @@ from mapreduce.context import task
 from mapreduce.errors import InputError, TaskFailed
 from mapreduce.fragments import FailedCall, Trial
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.call_marks import AT, INSIDE, CallMark
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide

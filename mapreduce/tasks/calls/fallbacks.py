@@ -18,7 +18,7 @@ from mapreduce.fallback_counts import MOST_ROWS, counter_names
 from mapreduce.instances import step_end
 from mapreduce.plan import UNKEPT
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.row_snapshots import held, released
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, UNPAID, Answer
 from mapreduce.tasks.ranges.guards import readable_counters

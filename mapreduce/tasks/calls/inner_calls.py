@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.context import task
 from mapreduce.instances import InstanceCall, step_end
-from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
 from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp

@@ -71,7 +71,7 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.context import task
 from mapreduce.records.values.memory_sizes import weight_of
 from mapreduce.system.timed_queues import next_within
-from mapreduce.tasks.attempts.task_errors import error_line
+from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.call_runners import Try, loop_of_process, own_contexts, threads_of_step
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles

@@ -138,6 +138,7 @@ def test_a_job_that_leaves_state_or_fails_passes_no_worker_on(swarm: rr.LocalSwa
 
 
 @pytest.mark.slow
+@pytest.mark.gate
 @pytest.mark.parametrize("stays_loaded", [False, True])
 def test_a_worker_loads_each_job_again_unless_the_session_says_otherwise(
     session: rr.Session, stays_loaded: bool

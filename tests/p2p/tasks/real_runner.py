@@ -72,8 +72,8 @@ class RealRunner:
         assert isinstance(event, Checked)
         return event
 
-    def begin(self, job: str, kind: StageKind = StageKind.MAP) -> None:
-        """Start an attempt of the job's first task."""
+    def begin(self, job: str, kind: StageKind = StageKind.MAP, task: int = 0) -> None:
+        """Start an attempt that reads the job's first split."""
         opened = self._files.get(job)
         assert opened is not None
         (step,) = opened.plan.steps
@@ -89,7 +89,7 @@ class RealRunner:
             map_only=True,
         )
         attempt = next(self._numbers)
-        self.runner.run(RunTask(setup=setup, task=0, attempt=attempt, number=1, split=step.splits[0]))
+        self.runner.run(RunTask(setup=setup, task=task, attempt=attempt, number=1, split=step.splits[0]))
 
     def run(self, job: str, kind: StageKind = StageKind.MAP) -> str:
         """Run an attempt; return what `look` gave, or the failure."""

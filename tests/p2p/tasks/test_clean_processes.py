@@ -70,8 +70,8 @@ def test_jobs_are_apart_where_nothing_is_forked(tmp_path: Path, monkeypatch: pyt
 def test_a_job_has_all_memory_and_tasks_behind_a_memory_error_get_a_new_process(peer: RealRunner) -> None:
     assert peer.run(peer.open(LEAKS)) == "1"
     job = peer.open(LEAKS)
-    for _ in range(3):
-        peer.begin(job)
+    for task in range(3):  # a repeated task would get a new process anyway
+        peer.begin(job, task=task)
     first, second, third = map(outcome, peer.events(3))
     assert (first, third) == ("1", "1")
     assert "MemoryError" in second
