@@ -329,6 +329,13 @@ class Session:
         self.close()
         self.lazy_share.failures.end_block(kind)
 
+    if not TYPE_CHECKING:  # type checkers should still report unknown attributes
+
+        def __getattr__(self, name: str) -> Any:
+            """Users of Spark look for `textFile` and `stop` here."""
+            advice = "datasets begin with rr.read or rr.items, and close() ends a session"
+            raise AttributeError(f"'Session' object has no attribute {name!r}; {advice}")
+
 
 def _merged(own: dict[str, Any], given: dict[str, Any]) -> dict[str, Any]:
     def both(name: str, *arguments: Any) -> None:

@@ -188,6 +188,12 @@ def test_the_names_of_a_context_are_known_to_the_package() -> None:
     assert advice_for(rr, "parallelize") == "rr.items(values)"
 
 
+@pytest.mark.parametrize("name", ["textFile", "parallelize", "stop"])
+def test_a_session_that_is_taken_for_a_context_says_what_to_use(name) -> None:
+    with pytest.raises(AttributeError, match=rf"{name}.*rr\.read or rr\.items.*close\(\)"):
+        getattr(rr.session(), name)
+
+
 def test_each_name_has_one_advice_and_is_none_of_ours() -> None:
     names = [name for table in TABLES for names in table.values() for name in names.split()]
     assert len(names) == len(set(names))
