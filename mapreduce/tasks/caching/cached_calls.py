@@ -47,10 +47,10 @@ from mapreduce.tasks.caching.result_pickles import ResultPickles
 from mapreduce.tasks.caching.result_store import Folders, Store, folders_of
 from mapreduce.tasks.caching.row_columns import Columns
 from mapreduce.tasks.caching.row_keys import row_key
-from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
+from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp, warn_at_once
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.division.task_functions import Transform
-from mapreduce.tasks.ranges.guards import readable_counters
+from mapreduce.tasks.ranges.guards import add_to_counter
 
 __all__ = ["CachedCalls", "Lookup"]
 
@@ -192,7 +192,7 @@ class CachedCalls:
         self._difference = None
         _or_fail_job(self._store.reserve, in_flight)
         if self._cached.warning and not self._shared.has_called:
-            _warn_at_once(self._cached.warning)
+            warn_at_once(self._cached.warning)
         self._shared.has_called = True
         for key, miss in misses.items():
             self._shared.notes += self._shared.columns.add(miss.row)
@@ -211,7 +211,7 @@ class CachedCalls:
     def results_of(self, lookup: Lookup, fresh: dict[bytes, bytes]) -> Iterator[Any]:
         """Count the rows of a call, and yield their results."""
         if fresh:
-            _count(self._computed, len(fresh))
+            add_to_counter(self._computed, len(fresh))
         if self._method == "map_batches" or not fresh:
             self.count_reused(len(lookup.rows) - len(fresh))
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
@@ -237,7 +237,7 @@ class CachedCalls:
             )
         fallen = dict(zip(rows, map(RowSnapshot, given), strict=True))  # equal rows must not share an object
         reused = sum(key not in fallen for key in lookup.keys)
-        _count(self._reused, reused)
+        add_to_counter(self._reused, reused)
         if reused:  # but this call has failed, so a succession of failures goes on
             self._fallback.has_result()
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
@@ -259,7 +259,7 @@ class CachedCalls:
 
     def count_reused(self, rows: int) -> None:
         """See `StoredResults`."""
-        _count(self._reused, rows)
+        add_to_counter(self._reused, rows)
         if rows and self._fallback is not None:
             self._fallback.succeeded()  # or the few rows that a rerun tries would all be in succession
 
@@ -333,7 +333,7 @@ class CachedCalls:
 
     def _warn_of_columns(self, row: Any) -> None:
         if difference := Columns(self._cached.columns).difference(row):
-            _warn_at_once(
+            warn_at_once(
                 f"cache {self._name!r} has no results for rows like these, and computes them: {difference}; "
                 "to use its results, give the rows their earlier form first: drop a new column with "
                 "select(), or turn 4.0 back into 4 in a map"
@@ -471,13 +471,6 @@ def _shared_for(cached: Cached) -> _Shared:
     return _shared[key]
 
 
-def _warn_at_once(text: str) -> None:
-    """Warn in the next report, since the attempt may pay for all its rows before it ends."""
-    task._urgent_warning = text
-    task._at_end.callback(setattr, task, "_urgent_warning", "")
-    warn(text)
-
-
 def _or_fail_job(method: Callable[..., T], *arguments: Any) -> T:
     try:
         return method(*arguments)
@@ -488,8 +481,3 @@ def _or_fail_job(method: Callable[..., T], *arguments: Any) -> T:
 def _fail_job(error: JobError) -> NoReturn:
     vars(error)["is_of_job"] = True  # no bad record
     raise error from None
-
-
-def _count(name: str, rows: int) -> None:
-    counts = readable_counters()
-    counts[name] = counts.get(name, 0) + rows

@@ -21,13 +21,13 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.row_snapshots import held, released
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, UNPAID, Answer
-from mapreduce.tasks.ranges.guards import readable_counters
+from mapreduce.tasks.ranges.guards import add_to_counter, readable_counters
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
     from mapreduce.tasks.calls.caller import Caller
 
-__all__ = ["Fallback", "GivenUp"]
+__all__ = ["Fallback", "GivenUp", "warn_at_once"]
 
 # So many rows in succession have not been authorized in this process, by the name of their function's
 # counter.
@@ -93,7 +93,7 @@ class Fallback:
         assert call.fallback is not None
         rows = len(argument) if call.method == "map_batches" else 1
         self.note_failure(rows, given_up, "gives the row to its fallback")
-        _add(self._fallen, rows)
+        add_to_counter(self._fallen, rows)
         try:
             result = call.fallback(argument, given_up.error)
             if call.method in ("flat_map", "map_batches") and isinstance(result, Iterator):
@@ -110,7 +110,7 @@ class Fallback:
         caller, place = self._caller, self._call.place
         if caller.witnesses is not None:
             caller.witnesses.fell_back()
-        _add(UNKEPT, 1)
+        add_to_counter(UNKEPT, 1)
         is_unauthorized = given_up.status in (UNAUTHORIZED, UNPAID)
         streak = _unauthorized[self._fallen] = _unauthorized[self._fallen] + rows if is_unauthorized else 0
         if streak > MOST_ROWS:
@@ -124,17 +124,16 @@ class Fallback:
         with caller.outside():
             if not caller.is_first_with(f"fell back {caller.index_of(self._call)}"):
                 return
-        text = (
+        warn_at_once(
             f"{place} has failed for good at {caller.position()}, and {outcome}: {error_line(given_up.error)}"
         )
-        task._urgent_warning = text  # the attempt may go on for hours
-        task._at_end.callback(setattr, task, "_urgent_warning", "")
-        warn(text)
 
 
-def _add(name: str, count: int) -> None:
-    counts = readable_counters()
-    counts[name] = counts.get(name, 0) + count
+def warn_at_once(text: str) -> None:
+    """Warn in the next report, since the attempt may go on for hours, and pay for all its rows."""
+    task._urgent_warning = text
+    task._at_end.callback(setattr, task, "_urgent_warning", "")
+    warn(text)
 
 
 def _fail_job(problem: str, cause: BaseException) -> NoReturn:

@@ -30,6 +30,7 @@ __all__ = [
     "REASONS",
     "Guards",
     "add_only_counters",
+    "add_to_counter",
     "is_effect",
     "readable_counters",
 ]
@@ -112,6 +113,12 @@ def readable_counters() -> dict[str, int]:
     counters: Any = task.counters
     readable: dict[str, int] = counters.added if type(counters) is _AddOnly else counters
     return readable
+
+
+def add_to_counter(name: str, count: int) -> None:
+    """Add to one of the task's counters; see `readable_counters`."""
+    counts = readable_counters()
+    counts[name] = counts.get(name, 0) + count
 
 
 def _audit(event: str, arguments: tuple[Any, ...]) -> None:
