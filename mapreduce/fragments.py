@@ -116,11 +116,11 @@ class Restart(NamedTuple):
 
     Attributes:
         took_s: The attempt ran for so long.
-        was_warm: Its functions had run in that process before, so that time includes no loading.
+        excludes_load: That time leaves out loading, so a process that stays would fail as quickly.
     """
 
     took_s: float
-    was_warm: bool
+    excludes_load: bool
 
 
 class Fragment(NamedTuple):

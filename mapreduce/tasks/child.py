@@ -30,11 +30,10 @@ from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from enum import Enum, auto
 from functools import partial
 from importlib import import_module
-from time import monotonic
+from time import monotonic, thread_time
 from typing import TYPE_CHECKING, BinaryIO, NoReturn, cast
 
 from mapreduce.errors import EnvironmentFailed, JobError, describe_os_error
-from mapreduce.fragments import Restart
 from mapreduce.job import Job
 from mapreduce.packing.user_code.inherited import log_outlet
 from mapreduce.packing.user_code.revised import updating
@@ -76,7 +75,7 @@ from mapreduce.tasks.orders import (
     unpack_report,
 )
 from mapreduce.tasks.output_drain import OutputDrain
-from mapreduce.tasks.passed_rows import PassedRows, with_warning
+from mapreduce.tasks.passed_rows import PassedRows, restart_after, with_warning
 from mapreduce.tasks.shared_folder import install_folder, stay_in_folder
 from mapreduce.tasks.starting import (
     BE_LOCAL_TEMPLATE,
@@ -322,9 +321,9 @@ class _Child:
         assert self._state.setup is not None, "an order belongs to a step"
         step = self._state.setup.step
         was_warm, had_rows = passed.is_warm(step, order), passed.has_passed_rows(step, order)
-        began_at = monotonic()
+        began_at, cpu_before_s = monotonic(), thread_time()
         report = self._run_task(job, order)
-        took_s = monotonic() - began_at
+        took_s, cpu_s = monotonic() - began_at, thread_time() - cpu_before_s
         ending = ending_of(report)
         passed.note(self._state.setup, order, ending)
         stays = self._owns_process and not (job.fresh or is_out_of_memory(ending))
@@ -335,7 +334,7 @@ class _Child:
                 report, second = self._attempt(job, passed, order)
                 return with_warning(report, step, ending), second
             ending.is_spent = True
-            ending.restart = Restart(took_s, was_warm)
+            ending.restart = restart_after(order, ending, took_s=took_s, cpu_s=cpu_s, was_warm=was_warm)
             return pack_report(ending), ending
         if not ending.is_spent and runs_again():
             return self._attempt(job, passed, order)

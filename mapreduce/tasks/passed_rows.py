@@ -24,6 +24,7 @@ Why it is safe
 4. *A new process has the job as it was submitted*, also its `params`: it gets the very bytes again.
 5. *The one exception is announced.* A function may renew a token and then raise, and so fail in every new
    process. It gets a second call only where the job would otherwise fail, and only one row is seen twice.
+   To a reader that has given no record yet, its file is that row.
 
 The samples of one sort share their processes. They decide only where its parts end, and each new process
 may have to load a model. `mapreduce.engines.protocol.failure_streaks` saves such loads after a mistake.
@@ -36,6 +37,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 
+from mapreduce.fragments import Restart
 from mapreduce.job import Job
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.noticing.notices import URGENT, Notice
@@ -51,7 +53,7 @@ from mapreduce.tasks.orders import (
     unpack_report,
 )
 
-__all__ = ["PassedRows", "with_warning"]
+__all__ = ["PassedRows", "restart_after", "with_warning"]
 
 
 class PassedRows:
@@ -110,6 +112,17 @@ def _is_any_discarded(setup: StepSetup, attempts: Iterable[int]) -> bool:
     return not set(map(int, bytes_in(path).split())).isdisjoint(attempts)
 
 
+def restart_after(order: Order, error: TaskError, *, took_s: float, cpu_s: float, was_warm: bool) -> Restart:
+    """Say how long a failure takes in a process that stays, if that can be told.
+
+    A new process cannot tell a load from a call. If the job would otherwise fail of an outage, it guesses:
+    a load computes, and a call waits. To guess too long only delays the job's failure.
+    """
+    if order.is_last_try and error.looks_like_outage and not was_warm:
+        return Restart(max(0.0, took_s - cpu_s), excludes_load=True)
+    return Restart(took_s, excludes_load=was_warm)
+
+
 def with_warning(packed: bytes, step: str, error: TaskError) -> bytes:
     """Return the report of a last attempt's second run. If that has succeeded, it warns of the first."""
     report = unpack_report(packed)
@@ -117,7 +130,7 @@ def with_warning(packed: bytes, step: str, error: TaskError) -> bytes:
         text = (
             f"step {step!r} has seen the row at {error.position or 'the start of a task'} twice in one "
             "process, so a function with state may have given a wrong result. If your functions need no "
-            f"earlier rows, pass divisible=True. A new process had failed there: {error.message}"
+            f"earlier rows, pass divisible=True. The first time, it had failed: {error.message}"
         )
         report.notices.append(Notice(URGENT, text, f"seen twice in {step}").line())
     return pack_report(report)

@@ -15,7 +15,8 @@ has a failure in a process that had run before     that tells how long a turn ta
 has only failures in new processes                 their time may be that of a load. The scout goes ahead at
                                                    once, and the deadline is at most `UNKNOWN_TURNS_S` away
 learns a later deadline by the scout's last        that attempt does not count, once in each streak
-attempt, which has run twice in its process
+attempt, which has run twice in its process, or
+whose error looks like an outage
 =================================================  ==========================================================
 
 While the scout goes ahead, other tasks wait, but for at most `HOLD_S` after the latest failure. Before the
@@ -53,7 +54,7 @@ class FailureStreak:
         """A task has finished."""
         self._tasks: dict[int, None] = {}
         self._at_last_try: set[int] = set()
-        self._took_s: dict[bool, list[float]] = {True: [], False: []}  # by whether the process was warm
+        self._took_s: dict[bool, list[float]] = {True: [], False: []}  # by `Restart.excludes_load`
         self._scout: int | None = None
         self._began_at = self._ahead_at = self._held_until = inf
         self._deadline = -inf
@@ -67,11 +68,11 @@ class FailureStreak:
         self._began_at = min(self._began_at, now)
         self._held_until = now + HOLD_S
         self._tasks[task] = None
-        self._took_s[restart.was_warm].append(restart.took_s)
+        self._took_s[restart.excludes_load].append(restart.took_s)
         if self._scout is None and len(self._tasks) >= STREAK_TASKS:
             self._scout = max(self._tasks, key=lambda one: failures.get(one, 0))
         self._plan(slots)
-        is_early = was_ahead and self.is_last_try(task) and restart.was_warm and now < self._deadline
+        is_early = was_ahead and self.is_last_try(task) and restart.excludes_load and now < self._deadline
         if is_early and not self._has_excused:
             self._has_excused = True
             return False
@@ -81,13 +82,15 @@ class FailureStreak:
 
     def _plan(self, slots: int) -> None:
         turns = MARGIN * (self._max_attempts - 1) * max(1.0, self._unfinished / max(1, slots))
-        warm_s, cold_s = self._took_s[True], self._took_s[False]
-        if warm_s:
-            self._deadline = self._began_at + turns * fmean(warm_s)
+        turn_s, with_load_s = self._took_s[True], self._took_s[False]
+        if turn_s:
+            self._deadline = self._began_at + turns * fmean(turn_s)
         else:
-            self._deadline = self._began_at + min(turns * fmean(cold_s), UNKNOWN_TURNS_S - min(cold_s))
+            self._deadline = self._began_at + min(
+                turns * fmean(with_load_s), UNKNOWN_TURNS_S - min(with_load_s)
+            )
         if self._scout is not None:
-            self._ahead_at = self._deadline if warm_s else self._began_at
+            self._ahead_at = self._deadline if turn_s else self._began_at
 
     @property
     def _unfinished(self) -> int:

@@ -17,7 +17,7 @@ from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.plan import Split
 from mapreduce.records.inputs.compression import HEAD_BYTES, decompressed
 from mapreduce.records.inputs.damage import damaged
-from mapreduce.records.inputs.input_errors import read_from, reading
+from mapreduce.records.inputs.input_errors import note_before_first_record, read_from, reading
 from mapreduce.records.inputs.names import PIECES, codec_of, is_in_archive, is_url, shown
 from mapreduce.records.inputs.streams import may_be_text, open_source, open_stored
 from mapreduce.records.readers.batches import Batch, FromStart, numbered_batch
@@ -267,39 +267,51 @@ class FunctionReader(FromStart):
         """
         name = getattr(self.function, "__name__", repr(self.function))
         with _watched_source(split.path, split.name) as file:
-            given = self.function(file)
             try:
-                records = iter(given)
-            except TypeError:
-                raise JobDefinitionError(
-                    f"the reader {name} returned {type(given).__name__}; it must yield records"
-                ) from None
+                records = self._records(file, name)
+            except Exception as error:
+                note_before_first_record(error)
+                raise
             try:
                 yield from self._gathered(records, file, split, batch_bytes, name)
             finally:
                 # A generator that still stands inside its own `with` leaves it before the file is closed.
                 getattr(records, "close", lambda: None)()
 
+    def _records(self, file: BinaryIO, name: str) -> Iterator[Any]:
+        given = self.function(file)
+        try:
+            return iter(given)
+        except TypeError:
+            raise JobDefinitionError(
+                f"the reader {name} returned {type(given).__name__}; it must yield records"
+            ) from None
+
     def _gathered(
         self, records: Iterator[Any], file: BinaryIO, split: Split, batch_bytes: int, name: str
     ) -> Iterator[Batch]:
         begun = 0
         number = 0
-        some = []
+        some: list[Any] = []
         held_bytes = 0
-        for record in records:
-            if self.gives_pairs and not (isinstance(record, (tuple, list)) and len(record) == 2):
-                raise JobDefinitionError(
-                    f"the reader {name} has pairs=True but gave a {type(record).__name__}; "
-                    "it must yield (key, value)"
-                )
-            # The function may fill the same object again for the next record.
-            some.append(record if type(record) in ATOMS else own_record(record))
-            position = _position(file, begun)
-            held_bytes += large_bytes([record])
-            if len(some) >= FUNCTION_BATCH_RECORDS or max(position - begun, held_bytes) >= batch_bytes:
-                yield numbered_batch(split.name, position - begun, some, "record", number)
-                begun, number, some, held_bytes = position, number + len(some), [], 0
+        try:
+            for record in records:
+                if self.gives_pairs and not (isinstance(record, (tuple, list)) and len(record) == 2):
+                    raise JobDefinitionError(
+                        f"the reader {name} has pairs=True but gave a {type(record).__name__}; "
+                        "it must yield (key, value)"
+                    )
+                # The function may fill the same object again for the next record.
+                some.append(record if type(record) in ATOMS else own_record(record))
+                position = _position(file, begun)
+                held_bytes += large_bytes([record])
+                if len(some) >= FUNCTION_BATCH_RECORDS or max(position - begun, held_bytes) >= batch_bytes:
+                    yield numbered_batch(split.name, position - begun, some, "record", number)
+                    begun, number, some, held_bytes = position, number + len(some), [], 0
+        except Exception as error:
+            if not (number or some):
+                note_before_first_record(error)
+            raise
         if some:
             yield numbered_batch(split.name, max(0, _position(file, begun) - begun), some, "record", number)
 

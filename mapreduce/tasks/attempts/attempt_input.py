@@ -25,7 +25,7 @@ from mapreduce.context import task as context
 from mapreduce.errors import BadKey, TooManyBadRecords
 from mapreduce.job import Job, Step, batch_kind, identity
 from mapreduce.plan import Split, task_name
-from mapreduce.records.inputs.input_errors import is_failed_read
+from mapreduce.records.inputs.input_errors import is_before_first_record, is_failed_read
 from mapreduce.records.readers.bad_records import BadRecords
 from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.shuffle.run_format import read_blocks
@@ -117,6 +117,7 @@ class AttemptInput:
         self._setup_s = 0.0  # The step's `setup` has taken this long.
         self._is_set_up = False  # That `setup` has been run.
         self._failed_reads: list[Exception] = []  # They fail the attempt at its end.
+        self._has_reader_given_nothing = False  # The user's reader has raised before a file's first record.
 
     @property
     def _shuffle_bytes(self) -> int:
@@ -162,6 +163,8 @@ class AttemptInput:
             return self._key_range[0] + self._keys_entered - length_hint(self._inside) <= 1
         if self._file is None:
             return True
+        if self._has_reader_given_nothing:  # its file is the row, unless a container may hold parts of it
+            return not (self._records_read or self._step.empty_names)
         if self._step.skip_limit or batch_kind(self._step.mapper) in ("text", "bytes"):
             return False  # their records are not counted one by one
         left = length_hint(self._inside) if self._batch is not None else 0
@@ -345,6 +348,7 @@ class AttemptInput:
         except Exception as error:
             if is_failed_read(error):
                 self._failed_reads.append(error)
+            self._has_reader_given_nothing = is_before_first_record(error)
             raise
 
     def _sliced(self, batches: Iterator[Batch]) -> Iterator[Batch]:

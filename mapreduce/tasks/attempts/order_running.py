@@ -24,6 +24,7 @@ from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.attempts.watching import AttemptWatch
 from mapreduce.tasks.call_marks import CallMark
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.statuses import looks_like_outage
 from mapreduce.tasks.division.tape_files import TapeReader
 from mapreduce.tasks.noticing.surroundings import take_notices
 from mapreduce.tasks.orders import (
@@ -133,6 +134,7 @@ def run_order(
         if attempt is not None:
             report.measures = attempt.measures(has_failed=True)
             report.is_at_first_row = report.kind == "UserCode" and attempt.is_at_first_row
+            report.looks_like_outage = looks_like_outage(error)
             _blame(report, attempt, error, setup.max_attempts)
         if on_error is None:  # otherwise the user may debug them
             clear_frames(error)

@@ -23,7 +23,7 @@ from datetime import UTC
 from math import isfinite
 from typing import Any, NamedTuple
 
-__all__ = ["Answer", "Waits", "answer_in", "waiting_line"]
+__all__ = ["Answer", "Waits", "answer_in", "looks_like_outage", "waiting_line"]
 
 REFUSING = (429, 503, 529)
 BUSY = (429, 529)
@@ -42,6 +42,8 @@ MAX_ERRORS = 1_000  # that one error may wrap
 _THROTTLING = re.compile(
     r"(?i)throttl|toomanyrequests|(rate|request)limitexceeded|throughputexceeded|slowdown"
 )
+# The libraries are not imported, so their errors are known by the names of their classes.
+_OF_OUTAGE = re.compile(r"Connect|Timeout|Unavailable|URLError|gaierror|OperationalError")
 _OF_URLLIB3 = re.compile(r"too many (\d{3}) error responses")
 
 
@@ -109,11 +111,22 @@ def answer_in(error: BaseException, unix_time: float) -> Answer:
     return _cause_of(error, unix_time, MAX_ERRORS)
 
 
+def looks_like_outage(error: BaseException) -> bool:
+    """Whether an error, or one that it wraps, says that a service is away or busy."""
+    for one in _wrapped(error):
+        status = _own_answer(one, 0.0).status
+        if status >= 500 or status in MAY_PASS:
+            return True
+        if not status and any(_OF_OUTAGE.search(kind.__name__) for kind in type(one).__mro__):
+            return True
+    return False
+
+
 def _wrapped(error: BaseException) -> Iterator[BaseException]:
     errors = [error]
     for one in errors:
         yield one
-        behind = one.__cause__ or (None if one.__suppress_context__ else one.__context__)
+        behind = one.__cause__ if one.__cause__ is not None or one.__suppress_context__ else one.__context__
         for other in (behind, *(one.exceptions if isinstance(one, BaseExceptionGroup) else ())):
             if other is not None and len(errors) < MAX_ERRORS:  # that also ends a cycle
                 errors.append(other)

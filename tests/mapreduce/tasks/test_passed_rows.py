@@ -13,7 +13,7 @@ import ringreduce as rr
 from mapreduce.fragments import Fragment, TapeExtent
 from mapreduce.tasks.child_pool import ChildDied
 from mapreduce.tasks.orders import ReduceOrder, SampleOrder, TaskDone, TaskError
-from mapreduce.tasks.passed_rows import PassedRows
+from mapreduce.tasks.passed_rows import PassedRows, restart_after
 from tests.mapreduce.tasks.test_executor import Pool
 
 pytestmark = pytest.mark.usefixtures("without_sampling")
@@ -25,7 +25,7 @@ def without_sampling(monkeypatch):
     monkeypatch.setenv("RINGREDUCE_SAMPLING", "off")
 
 
-def counting(fails_at=()):
+def counting(fails_at=(), error=ValueError):
     """Return a mapper with state. Its counter says how many rows its process has seen."""
     seen = []
 
@@ -33,7 +33,7 @@ def counting(fails_at=()):
         seen.append(line)
         rr.task.counters["seen"] = len(seen)
         if (line, len(seen)) in fails_at:
-            raise ConnectionError
+            raise error
         yield line, 1
 
     return mapper
@@ -61,7 +61,7 @@ def test_a_failed_attempt_ends_its_process_and_returns_the_orders_behind_it(plac
     with Pool(place, counting({("b", 2)})) as pool:
         behind = pool.order(1)
         error, died = run(pool, pool.order(0, "a\nb\n"), behind)
-    assert (error.is_spent, error.restart.was_warm, died.order, died.unbegun) == (
+    assert (error.is_spent, error.restart.excludes_load, died.order, died.unbegun) == (
         True,
         False,
         None,
@@ -185,10 +185,29 @@ def test_no_other_attempt_runs_again_in_its_process(place, fails_at, is_last_try
     with Pool(place, counting(fails_at)) as pool:
         orders = [pool.order(1, "c\n")] * warms_up + [pool.order(0, "a\nb\n", is_last_try=is_last_try)]
         error = run(pool, *orders)[-1]
-    assert (type(error), error.restart.was_warm) == (TaskError, warms_up or len(fails_at) == 2)
+    assert (type(error), error.restart.excludes_load) == (TaskError, warms_up or len(fails_at) == 2)
 
 
-def test_nor_does_one_whose_mapper_has_not_raised(place):
+@pytest.mark.parametrize(
+    ("error", "is_last_try", "excludes_load"),
+    [(ConnectionError, True, True), (ConnectionError, False, False), (NameError, True, False)],
+)
+def test_a_last_attempt_that_meets_an_outage_at_a_later_row_counts_as_a_turn(
+    place, error, is_last_try, excludes_load
+):
+    with Pool(place, counting({("b", 2)}, error)) as pool:
+        (report,) = run(pool, pool.order(0, "a\nb\n", is_last_try=is_last_try))
+    assert report.restart.excludes_load == excludes_load
+
+
+@pytest.mark.parametrize(("was_warm", "took_s"), [(False, 3.0), (True, 10.0)])
+def test_the_turn_of_a_new_process_leaves_out_what_it_has_computed(was_warm, took_s):
+    order = ReduceOrder(task=0, attempt=1, runs=(), out_path="", is_last_try=True)
+    error = TaskError(0, 1, "UserCode", "", looks_like_outage=True)
+    assert restart_after(order, error, took_s=10.0, cpu_s=7.0, was_warm=was_warm) == (took_s, True)
+
+
+def test_a_last_attempt_whose_mapper_has_not_raised_does_not_run_again(place):
     seen = []
 
     def mapper(line):
@@ -255,6 +274,67 @@ def test_a_function_that_renews_a_token_and_raises_finishes_with_one_warning(row
     job = rr.Job(lambda row: [(row, 1)], ask, partitions=2) if is_reducer else rr.Job(lambda row: ask(row))  # noqa: PLW0108
     assert len(list(job.run(rows, workers=2))) == (5 if is_reducer else 10)
     assert capfd.readouterr().err.count("twice in one process") == 1
+
+
+@pytest.mark.parametrize("is_generator", [False, True])
+@pytest.mark.parametrize("is_dataset", [False, True])
+def test_so_does_a_reader_that_renews_a_token(rows, is_generator, is_dataset, capfd):
+    token = {"is_valid": False}
+
+    def listed(file):
+        lines = file.read().decode().split()
+        if not token["is_valid"]:
+            token["is_valid"] = True
+            raise PermissionError
+        return lines
+
+    reader = rr.reader((lambda file: (yield from listed(file))) if is_generator else listed)
+    if is_dataset:
+        found = rr.read(rows, reader).map(lambda row: row * 2).collect()
+    else:
+        found = list(rr.Job(lambda row: [(row, 1)], reader=reader).run(rows))
+    assert (len(found), capfd.readouterr().err.count("twice in one process")) == (10, 1)
+
+
+def test_a_reader_whose_iterator_rewinds_gives_its_first_record_once(rows):
+    class Rewinding:
+        def __init__(self, file):
+            self.lines = file.readlines()
+
+        def __iter__(self):
+            self.rest = iter(self.lines)
+            return self
+
+        def __next__(self):
+            return next(self.rest)
+
+    assert rr.read(rows, rr.reader(Rewinding)).count() == 10
+
+
+def test_but_not_a_reader_that_may_remember_the_rows_of_its_file(rows):
+    is_new = dropping_repeats("1")
+    reader = rr.reader(lambda file: [row for row in file.read().decode().split() if is_new(row)])
+    with pytest.raises(rr.TaskFailed, match="attempt 3 of 3"):
+        rr.Job(lambda row: [(row, 1)], reader=reader).run(rows, workers=1)
+
+
+@pytest.mark.parametrize("has_earlier_file", [False, True])
+def test_nor_a_reader_that_has_given_a_record(tmp_path, monkeypatch, has_earlier_file):
+    monkeypatch.setattr("mapreduce.records.inputs.split_planning.SMALL_FILE_TASKS", 1)
+    texts = ["a", "b"] if has_earlier_file else ["a b"]
+    for number, text in enumerate(texts):
+        (tmp_path / f"{number}.txt").write_text(text)
+    state = {"has_failed": False}
+
+    def words(file):
+        for word in file.read().decode().split():
+            if word == "b" and not state["has_failed"]:
+                state["has_failed"] = True
+                raise ValueError
+            yield word
+
+    with pytest.raises(rr.TaskFailed, match="attempt 3 of 3"):
+        rr.Job(lambda row: [(row, 1)], reader=rr.reader(words)).run(str(tmp_path / "*.txt"), workers=1)
 
 
 @pytest.mark.parametrize(

@@ -74,7 +74,7 @@ class Attempts:
                 self.fetched.pop((job, order.attempt), None)
             # Half of the errors are those of a function with state, some of them in a warm process.
             has_state = failure.kind == "UserCode" and order.task % 2
-            restart = Restart(took_s, was_warm=order.attempt % 3 == 0) if has_state else None
+            restart = Restart(took_s, excludes_load=order.attempt % 3 == 0) if has_state else None
             return self._worker.on_task_failed(job, order.attempt, failure, now, restart=restart)
         try:
             inputs = self._inputs(order)

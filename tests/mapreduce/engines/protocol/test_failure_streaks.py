@@ -17,7 +17,7 @@ from tests.mapreduce.fake_swarm import FakeSwarm, output_of, plan
 TICK_S = 0.01
 
 
-def play(fails, *, call_s, load_s=1.0, tasks=40, slots=2, has_state=True, at_first_row=True):
+def play(fails, *, call_s, load_s=1.0, tasks=40, slots=2, has_state=True, at_first_row=True, is_outage=False):
     """Run a stage on a fake clock. `fails` gets a task and the time of its call."""
     orders = [MapOrder(task, 0, Split("in", "in")) for task in range(tasks)]
     stage = LocalStage(SimpleNamespace(max_attempts=3), orders)
@@ -45,7 +45,10 @@ def play(fails, *, call_s, load_s=1.0, tasks=40, slots=2, has_state=True, at_fir
         if has_state:
             idle[slot] = False
             is_tried_twice = order.is_last_try and at_first_row and not was_warm
-            restart = Restart(call_s, was_warm=True) if is_tried_twice else Restart(took_s, was_warm)
+            restart = Restart(call_s, excludes_load=True) if is_tried_twice else Restart(took_s, was_warm)
+            restart = restart._replace(
+                excludes_load=restart.excludes_load or (is_outage and order.is_last_try)
+            )
             counts = stage.streak.failed(order.task, restart, slots, run.now)
         run.has_failed = stage.failed(order.task, slot, counts=counts) >= 3
     return run
@@ -70,13 +73,14 @@ def test_a_mistake_after_some_good_tasks_shows_as_early():
 @pytest.mark.parametrize("begins_at", [0.0, 2.0])
 @pytest.mark.parametrize("call_s", [0.1, 0.3, 2.0])
 @pytest.mark.parametrize("load_s", [0.0, 1.0])
-def test_an_outage_is_outlasted_if_tasks_in_lasting_processes_outlast_it(begins_at, call_s, load_s):
+@pytest.mark.parametrize("failure", [{}, {"at_first_row": False, "is_outage": True}])
+def test_an_outage_is_outlasted_if_tasks_in_lasting_processes_outlast_it(begins_at, call_s, load_s, failure):
     outlasted = 0
     for lasts_s in (1, 2, 4, 6, 9, 12, 30, 70):
         how = {"fails": lambda _, at, s=lasts_s: begins_at <= at < begins_at + s, "call_s": call_s}
         if not play(**how, load_s=load_s, has_state=False).has_failed:
             outlasted += 1
-            assert not play(**how, load_s=load_s).has_failed, lasts_s
+            assert not play(**how, **failure, load_s=load_s).has_failed, lasts_s
     assert outlasted
 
 
@@ -115,7 +119,7 @@ def scouting():
     pool = TaskPool([""] * 40)
     streak = FailureStreak(pool, max_attempts=3)
     for task in range(3):
-        streak.failed(task, Restart(1.0, was_warm=False), slots=2, now=0.0)
+        streak.failed(task, Restart(1.0, excludes_load=False), slots=2, now=0.0)
     return pool, streak
 
 
@@ -129,9 +133,11 @@ def test_a_scout_has_one_attempt_at_a_time():
 def test_only_one_last_attempt_of_a_streak_does_not_count():
     pool, streak = scouting()
     pool.failures[0] = 2
-    assert not streak.failed(0, Restart(1.0, was_warm=True), slots=2, now=1.0)
+    assert not streak.failed(0, Restart(1.0, excludes_load=True), slots=2, now=1.0)
     late = streak.next_deadline + 100
-    assert streak.failed(0, Restart(late, was_warm=True), slots=2, now=late)  # however far the deadline moves
+    assert streak.failed(
+        0, Restart(late, excludes_load=True), slots=2, now=late
+    )  # however far the deadline moves
 
 
 def failing_ring(peers, fails):

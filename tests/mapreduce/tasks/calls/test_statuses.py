@@ -2,11 +2,11 @@
 
 from email.message import Message
 from types import SimpleNamespace
-from urllib.error import HTTPError
+from urllib.error import HTTPError, URLError
 
 import pytest
 
-from mapreduce.tasks.calls.statuses import Waits, answer_in
+from mapreduce.tasks.calls.statuses import Waits, answer_in, looks_like_outage
 
 NOON = 784123200.0  # of 6 November 1994
 
@@ -149,3 +149,29 @@ def test_a_lasting_status_counts_as_a_cause_but_not_if_it_was_only_being_handled
     assert is_lasting(ExceptionGroup("", [gone, caused(OSError(), gone)]))
     assert not is_lasting(ExceptionGroup("", [gone, TimeoutError()]))
     assert not is_lasting(caused(TimeoutError(), gone, is_cause=False))
+
+
+def wrapping(error):
+    outer = RuntimeError()
+    outer.__cause__ = error
+    return outer
+
+
+@pytest.mark.parametrize(
+    ("error", "is_outage"),
+    [
+        (ConnectionRefusedError(), True),
+        (TimeoutError(), True),
+        (URLError("no route"), True),
+        (type("ReadTimeout", (Exception,), {})(), True),
+        (wrapping(BrokenPipeError()), True),
+        (wrapping(type("EmptyTimeout", (Exception,), {"__len__": lambda _: 0})()), True),
+        (refusal(status=500), True),
+        (refusal(status=408), True),
+        (refusal(status=404), False),
+        (FileNotFoundError(), False),
+        (wrapping(KeyError()), False),
+    ],
+)
+def test_an_outage_is_known_by_a_status_or_else_by_the_class_of_an_error(error, is_outage):
+    assert looks_like_outage(error) == is_outage

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, BinaryIO
 
 import ringreduce as rr
 
@@ -61,10 +61,12 @@ def mistake_on_ring(slots: int) -> Answers:
         return _is_mistake_early(on=ring), True
 
 
-def _after_outage(lasts_s: float, slots: int) -> list[int]:
+def _after_outage(lasts_s: float, slots: int, *, asks_first_rows: bool = True) -> list[int]:
     ends_at = time.time() + lasts_s
 
     def ask(row: int) -> int:
+        if row % 2 == 0 and not asks_first_rows:
+            return row
         answer = _predict(row)
         if time.time() < ends_at:
             time.sleep(TIMEOUT_S)
@@ -86,18 +88,40 @@ def longer_outage(slots: int) -> Answers:
     return _after_outage(11.0, slots), ROWS
 
 
+@program(fixed_slots=2, only_answer=True)
+def outage_at_second_rows(slots: int) -> Answers:
+    """The same where the first row of each task needs no call."""
+    return _after_outage(11.0, slots, asks_first_rows=False), ROWS
+
+
+def _renew_token() -> None:
+    global _token  # noqa: PLW0603  # as users write it
+    if _token == "expired":
+        _token = "valid"
+        raise PermissionError("401")
+
+
 @program(only_answer=True)
 def renewed_token(slots: int) -> Answers:
     """The first call of each process renews a global token, and raises."""
 
     def ask(row: int) -> int:
-        global _token  # noqa: PLW0603  # as users write it
-        if _token == "expired":
-            _token = "valid"
-            raise PermissionError("401")
+        _renew_token()
         return row
 
     return _rows(ask, **observed(slots)), ROWS
+
+
+@program(only_answer=True)
+def token_of_reader(slots: int) -> Answers:
+    """A reader does that."""
+
+    def numbers(file: BinaryIO) -> Iterator[int]:
+        _renew_token()
+        yield from map(int, file)
+
+    job = rr.Job(lambda row: [(row, 1)], reader=rr.reader(numbers))
+    return [row for row, _ in job.run(write_lines("rows.txt", map(str, ROWS)), **observed(slots))], ROWS
 
 
 if __name__ == "__main__":
