@@ -115,7 +115,7 @@ class Restart(NamedTuple):
     """A failed attempt that has ended its process, since its functions may have state.
 
     Attributes:
-        took_s: The attempt ran for so long.
+        took_s: The attempt ran for so long, less its CPU time if that is taken for a load.
         excludes_load: That time leaves out loading, so a process that stays would fail as quickly.
     """
 

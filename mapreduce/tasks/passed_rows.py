@@ -24,7 +24,8 @@ Why it is safe
 4. *A new process has the job as it was submitted*, also its `params`: it gets the very bytes again.
 5. *The one exception is announced.* A function may renew a token and then raise, and so fail in every new
    process. It gets a second call only where the job would otherwise fail, and only one row is seen twice.
-   To a reader that has given no record yet, its file is that row.
+   To a reader that has given no record yet, its file is that row, unless the job has a container that
+   began empty.
 
 The samples of one sort share their processes. They decide only where its parts end, and each new process
 may have to load a model. `mapreduce.engines.protocol.failure_streaks` saves such loads after a mistake.

@@ -10,9 +10,9 @@ than the turns would have in processes that stay. That time is the streak's *dea
 =================================================  ==========================================================
 the streak                                         then
 =================================================  ==========================================================
-has a failure in a process that had run before     that tells how long a turn takes. Tasks take turns until
+has a failure whose time excludes a load           that tells how long a turn takes. Tasks take turns until
                                                    the deadline, and the scout goes ahead from then on
-has only failures in new processes                 their time may be that of a load. The scout goes ahead at
+has only other failures, in new processes          their time may be that of a load. The scout goes ahead at
                                                    once, and the deadline is at most `UNKNOWN_TURNS_S` away
 learns a later deadline by the scout's last        that attempt does not count, once in each streak
 attempt, which has run twice in its process, or

@@ -163,7 +163,7 @@ class AttemptInput:
             return self._key_range[0] + self._keys_entered - length_hint(self._inside) <= 1
         if self._file is None:
             return True
-        if self._has_reader_given_nothing:  # its file is the row, unless a container may hold parts of it
+        if self._has_reader_given_nothing:  # its file is the row, but an empty container may be for its parts
             return not (self._records_read or self._step.empty_names)
         if self._step.skip_limit or batch_kind(self._step.mapper) in ("text", "bytes"):
             return False  # their records are not counted one by one
