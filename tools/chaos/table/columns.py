@@ -153,11 +153,11 @@ def _fill_disk(trial: Trial) -> str:
     trial.rule = while_full
     trial.until("the work goes on beside the full disk", lambda: len(trial.attempts) > allowed)
     trial.rule = _first(allowed)
+    begun = len(trial.attempts)  # the peer may take its last item before all know of its room
     trial.ring.free_disk(victim)
     trial.until("the mark is gone", trial.ring.is_whole)
     # A script that cannot store a result fails its calls, and starts again. A share that has moved stays.
     if not (trial.way.is_launched or trial.way.has_shares):
-        begun = len(trial.attempts)
         trial.rule = lambda attempt: GO if attempt.host == victim else HOLD
         trial.until(
             "the peer gets work again", lambda: victim in [one.host for one in trial.attempts[begun:]]
