@@ -102,7 +102,7 @@ class Code:
     Attributes:
         job: The `Job` is pickled.
         file: The job file at this absolute path is loaded first, if there is one.
-        sys_path: These entries go in front of the module path. The first is the job's own directory.
+        sys_path: `replace_job` puts these on the module path. The first is the job's own directory.
         environment: The process enters it before it loads the job.
         is_new: The job was packed just after its file or module was loaded.
         records_uses: The tasks report what they use (`mapreduce.engines.kept.recording`).
@@ -303,7 +303,11 @@ def python_files(directory: str) -> list[str]:
 
 
 def replace_job(*entries: str) -> None:
-    """Put a job's directories first on the module path, and forget the job that was there before."""
+    """Put a job's directories on the module path, and forget the job that was there before.
+
+    They go first, except for those behind all entries that this process has too. The client has appended
+    those, so they must hide no installed package here either.
+    """
     for name in {*own_modules(), JOB_MODULE, _process.job_module}:
         sys.modules.pop(name, None)
     if _process.carried is not None and sys.modules.get(_process.carried.__name__) is _process.carried:
@@ -319,7 +323,10 @@ def replace_job(*entries: str) -> None:
     # The first goes to the front even if it is on the path: it is the job's own.
     _process.path_entries = tuple(e for n, e in enumerate(entries) if n == 0 or e not in sys.path)
     _process.modules_before = frozenset(sys.modules)
-    sys.path[:0] = _process.path_entries
+    last_known = max((n for n, entry in enumerate(entries) if n and entry in sys.path), default=len(entries))
+    appended = entries[last_known + 1 :]
+    sys.path[:0] = _process.path_entries[: len(_process.path_entries) - len(appended)]
+    sys.path += appended
 
 
 def _import_before(directory: str) -> frozenset[str]:

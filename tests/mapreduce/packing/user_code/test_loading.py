@@ -381,6 +381,15 @@ def test_the_module_path_is_as_before_when_the_job_is_gone(tmp_path: Path) -> No
     assert JOB_MODULE not in sys.modules
 
 
+def test_a_folder_that_the_client_has_appended_hides_no_installed_package() -> None:
+    """Importing setuptools appends a folder with its own versions of other packages."""
+    before = list(sys.path)
+    replace_job("/own", "/inserted", before[0], "/between", before[-1], "/appended", "/last")
+    assert sys.path == ["/own", "/inserted", "/between", *before, "/appended", "/last"]
+    replace_job(before[0], "/helpers")
+    assert sys.path == [before[0], "/helpers", *before]
+
+
 # -- to another process -------------------------------------------------------------------------------
 
 
