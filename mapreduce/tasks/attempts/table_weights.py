@@ -7,7 +7,7 @@ layout weighs nothing.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import suppress
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 import msgpack
@@ -34,14 +34,20 @@ class Scale:
 
     def of_pairs(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
         """Yield the same pairs. Each is weighed before its function may change it."""
-        if self.weight_bytes <= self._most_bytes:
-            for pair in pairs:
-                with suppress(ValueError, TypeError, RecursionError, BadValue):  # the shuffle refuses it
-                    self.weight_bytes += len(self._pack(pair[1]))
-                yield pair
-                if self.weight_bytes > self._most_bytes:
-                    break
-        yield from pairs
+        return chain(self._while_light(pairs), pairs)
+
+    def _while_light(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        pack, most_bytes = self._pack, self._most_bytes
+        if self.weight_bytes > most_bytes:
+            return
+        for pair in pairs:
+            try:
+                self.weight_bytes += len(pack(pair[1]))
+            except (ValueError, TypeError, RecursionError, BadValue):  # the shuffle refuses it
+                pass
+            yield pair
+            if self.weight_bytes > most_bytes:
+                return
 
     def of_tables(self, tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
         """Yield the same tables."""
