@@ -11,15 +11,27 @@ from tools.chaos.table.ways import WAYS
 
 
 def recover_from_full_disk(monkeypatch, *, next_item_on):
-    """The last item begins as soon as the disk is free, before the trial has seen the ring whole."""
+    """The last item begins as soon as the disk is free, before the trial has seen the ring whole.
+
+    An earlier item of the victim still waits to be accepted.
+    """
     trial = Mock(way=WAYS["kept"], attempts=[SimpleNamespace(host="victim")])
     trial.ring.free_disk = lambda _: trial.attempts.append(SimpleNamespace(host=next_item_on))
 
+    waiting = [SimpleNamespace(host="victim")]
+
+    def accept_waiting():
+        trial.attempts += waiting
+        waiting.clear()
+
     def until(event, has_happened):
+        if event == "the mark is gone":
+            accept_waiting()
         if event == "the peer gets work again" and not has_happened():
             raise Wrong(event)
 
     trial.until = until
+    trial.accept_waiting = accept_waiting
     monkeypatch.setattr(columns, "_Midway", lambda _: Mock(victim="victim"))
     return columns.COLUMNS["full"].run(trial)
 

@@ -153,6 +153,7 @@ def _fill_disk(trial: Trial) -> str:
     trial.rule = while_full
     trial.until("the work goes on beside the full disk", lambda: len(trial.attempts) > allowed)
     trial.rule = _first(allowed)
+    trial.accept_waiting()
     begun = len(trial.attempts)  # the peer may take its last item before all know of its room
     trial.ring.free_disk(victim)
     trial.until("the mark is gone", trial.ring.is_whole)

@@ -129,6 +129,11 @@ class Trial:
             self._accept()
         raise Wrong(f"waited {LIMIT_S:.0f} s in vain until {event}")
 
+    def accept_waiting(self) -> None:
+        """Add all attempts that have begun by now to `attempts`."""
+        while select.select([self._listener], [], [], 0)[0]:
+            self._accept()
+
     def _accept(self) -> None:
         if not select.select([self._listener], [], [], LOOK_EVERY_S)[0]:
             return
