@@ -37,6 +37,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cache
+from itertools import takewhile
 from types import ModuleType
 from typing import Any
 
@@ -303,11 +304,7 @@ def python_files(directory: str) -> list[str]:
 
 
 def replace_job(*entries: str) -> None:
-    """Put a job's directories on the module path, and forget the job that was there before.
-
-    They go first, except for those behind all entries that this process has too. The client has appended
-    those, so they must hide no installed package here either.
-    """
+    """Put a job's directories on the module path, and forget the job that was there before."""
     for name in {*own_modules(), JOB_MODULE, _process.job_module}:
         sys.modules.pop(name, None)
     if _process.carried is not None and sys.modules.get(_process.carried.__name__) is _process.carried:
@@ -320,13 +317,24 @@ def replace_job(*entries: str) -> None:
         if entry in sys.path:
             sys.path.remove(entry)
     _process.passed_over = _import_before(entries[0]) if entries else frozenset()
-    # The first goes to the front even if it is on the path: it is the job's own.
-    _process.path_entries = tuple(e for n, e in enumerate(entries) if n == 0 or e not in sys.path)
     _process.modules_before = frozenset(sys.modules)
-    last_known = max((n for n, entry in enumerate(entries) if n and entry in sys.path), default=len(entries))
-    appended = entries[last_known + 1 :]
-    sys.path[:0] = _process.path_entries[: len(_process.path_entries) - len(appended)]
-    sys.path += appended
+    _process.path_entries = _extend_path(*entries) if entries else ()
+
+
+def _extend_path(own: str, *others: str) -> tuple[str, ...]:
+    """Add the client's entries to the module path; return those added.
+
+    The job's own directory goes first even if it is on the path. A folder that the client has appended must
+    hide no installed package, and nothing may hide it that only this process has. So it goes right behind
+    the start of the path that both have.
+    """
+    last_place = {entry: n for n, entry in enumerate(others)}
+    shared = list(takewhile(lambda entry: entry == own or entry in last_place, sys.path))
+    end = next((last_place[entry] for entry in reversed(shared) if entry != own), len(others))
+    inserted = [entry for entry in others[:end] if entry not in sys.path]
+    appended = [entry for entry in others[end:] if entry not in sys.path]
+    sys.path[: len(shared)] = [own, *inserted, *shared, *appended]
+    return (own, *inserted, *appended)
 
 
 def _import_before(directory: str) -> frozenset[str]:

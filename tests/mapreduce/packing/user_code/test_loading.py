@@ -384,10 +384,32 @@ def test_the_module_path_is_as_before_when_the_job_is_gone(tmp_path: Path) -> No
 def test_a_folder_that_the_client_has_appended_hides_no_installed_package() -> None:
     """Importing setuptools appends a folder with its own versions of other packages."""
     before = list(sys.path)
-    replace_job("/own", "/inserted", before[0], "/between", before[-1], "/appended", "/last")
-    assert sys.path == ["/own", "/inserted", "/between", *before, "/appended", "/last"]
+    replace_job("/own", "/inserted", *before, "/appended", "/last")
+    assert sys.path == ["/own", "/inserted", *before, "/appended", "/last"]
     replace_job(before[0], "/helpers")
     assert sys.path == [before[0], "/helpers", *before]
+
+
+@pytest.mark.parametrize(
+    ("worker", "client", "expected"),
+    [
+        ("other std site", "own std site lib", "own lib other std site"),
+        ("std site other", "own std site lib", "own std site lib other"),
+        ("other std site", "own std site lib other", "own other std site lib"),
+        ("own std site", "own inserted std site lib", "own inserted own std site lib"),
+        ("std site own", "own inserted std site lib", "own inserted std site own lib"),
+        ("std site", "own site uploaded std site", "own uploaded std site"),
+        ("own other", "own lib", "own lib own other"),
+    ],
+)
+def test_an_appended_folder_is_hidden_only_by_what_the_client_has(monkeypatch, worker, client, expected):
+    """A script may set PYTHONPATH for its subprocesses, and its workers inherit that."""
+    replace_job()
+    monkeypatch.setattr(sys, "path", worker.split())
+    replace_job(*client.split())
+    assert sys.path == expected.split()
+    replace_job()
+    assert sys.path == worker.split()
 
 
 # -- to another process -------------------------------------------------------------------------------
