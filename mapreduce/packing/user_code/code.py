@@ -330,7 +330,7 @@ def _extend_path(own: str, *others: str) -> tuple[str, ...]:
     """
     last_place = {entry: n for n, entry in enumerate(others)}
     shared = list(takewhile(lambda entry: entry == own or entry in last_place, sys.path))
-    end = next((last_place[entry] for entry in reversed(shared) if entry != own), len(others))
+    end = max((last_place[entry] for entry in shared if entry != own), default=len(others))
     inserted = [entry for entry in others[:end] if entry not in sys.path]
     appended = [entry for entry in others[end:] if entry not in sys.path]
     sys.path[: len(shared)] = [own, *inserted, *shared, *appended]

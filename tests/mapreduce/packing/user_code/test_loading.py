@@ -395,7 +395,7 @@ def test_a_folder_that_the_client_has_appended_hides_no_installed_package() -> N
     [
         ("other std site", "own std site lib", "own lib other std site"),
         ("std site other", "own std site lib", "own std site lib other"),
-        ("other std site", "own std site lib other", "own other std site lib"),
+        ("other std site", "own std site lib other", "own lib other std site"),
         ("own std site", "own inserted std site lib", "own inserted own std site lib"),
         ("std site own", "own inserted std site lib", "own inserted std site own lib"),
         ("std site", "own site uploaded std site", "own uploaded std site"),
