@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import socket
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -58,6 +59,14 @@ def opened(request: pytest.FixtureRequest) -> Iterator[Opener]:
     yield open_zmq if request.param == "zmq" else open_memory
     for end in ends:
         end.close()
+
+
+@pytest.fixture
+def nobody() -> Iterator[str]:
+    """An address that refuses connections. A port that was merely closed could be given to the next end."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"
 
 
 def pump(ends: list[Transport], done: Callable[[], bool]) -> None:
@@ -157,14 +166,11 @@ def test_one_who_looks_for_another_cluster_is_refused_and_counted(opened: Opener
     assert server.arrivals == []
 
 
-def test_a_frame_to_nobody_is_dropped_and_the_reason_told(opened: Opener) -> None:
-    gone = opened()
-    address = gone.address
-    gone.close()
+def test_a_frame_to_nobody_is_dropped_and_the_reason_told(opened: Opener, nobody: str) -> None:
     sender = Mail(opened())
-    sender.end.send(address, b"hello?")
+    sender.end.send(nobody, b"hello?")
     pump([sender.end], lambda: bool(sender.collect().notices))
-    assert sender.notices[0] == LinkFailed(address, "no response")
+    assert sender.notices[0] == LinkFailed(nobody, "no response")
 
 
 def test_a_client_is_told_at_once_that_its_peer_has_gone(opened: Opener) -> None:
@@ -289,13 +295,11 @@ def test_all_frames_of_one_connection_refer_to_it_and_its_end_is_told(opened: Op
     assert told.speaker in ("one", "two")
 
 
-def test_who_knocks_where_nobody_listens_any_more_is_told(opened: Opener) -> None:
-    gone, visitor = opened(), Mail(opened())
-    address = gone.address
-    gone.close()
-    visitor.end.knock(address)
+def test_who_knocks_where_nobody_listens_is_told(opened: Opener, nobody: str) -> None:
+    visitor = Mail(opened())
+    visitor.end.knock(nobody)
     pump([visitor.end], lambda: bool(visitor.collect().notices))
-    assert visitor.notices == [PortClosed(address)]
+    assert visitor.notices == [PortClosed(nobody)]
 
 
 def test_who_knocks_at_one_it_is_connected_with_is_told_nothing_and_not_noticed(opened: Opener) -> None:
