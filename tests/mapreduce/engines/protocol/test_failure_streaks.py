@@ -140,6 +140,12 @@ def test_only_one_last_attempt_of_a_streak_does_not_count():
     )  # however far the deadline moves
 
 
+def test_the_last_attempt_of_a_task_that_did_not_go_ahead_counts():
+    pool, streak = scouting()
+    pool.failures[1] = 2
+    assert streak.failed(1, Restart(1.0, excludes_load=True), slots=2, now=1.0)
+
+
 def failing_ring(peers, fails):
     swarm = FakeSwarm(peers, slots=1)
     swarm.task_s = 1.1

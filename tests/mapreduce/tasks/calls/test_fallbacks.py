@@ -10,7 +10,7 @@ import ringreduce as rr
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.records.shuffle.run_format import note_failed_read
 from mapreduce.tasks import function_state
-from mapreduce.tasks.calls import retry_rule
+from mapreduce.tasks.calls import fallbacks, retry_rule
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.calls.test_row_snapshots import Handle
@@ -408,3 +408,12 @@ def test_skip_names_it_for_the_errors_of_a_declared_function(capsys):
 def test_a_wrong_one_is_refused_where_it_is_given(define, problem):
     with pytest.raises(rr.JobDefinitionError, match=problem):
         define(rr.items([1]))
+
+
+def test_an_urgent_warning_is_given_and_stays_in_the_reports_of_its_attempt_only(monkeypatch):
+    given = []
+    monkeypatch.setattr(fallbacks, "warn", given.append)
+    with rr.task._at_end:
+        fallbacks.warn_at_once("this costs")
+        assert rr.task._urgent_warning == "this costs"
+    assert (rr.task._urgent_warning, given) == ("", ["this costs"])
