@@ -41,7 +41,7 @@ class Scale:
         if self.weight_bytes > most_bytes:
             return
         for pair in pairs:
-            try:
+            try:  # for each row, `suppress` would cost about as much as the weighing
                 self.weight_bytes += len(pack(pair[1]))
             except (ValueError, TypeError, RecursionError, BadValue):  # the shuffle refuses it
                 pass
