@@ -1,34 +1,13 @@
 """Levels: which releases work together, and which rules a job follows.
 
 Code is told apart by its *level*, since the version number stays the same between two releases. Raise `LEVEL`
-and `p2p.messages.specs.SPEC_FORMAT` together, once in each release. Release 0.8.0 has level 27, 0.9.0 has 28,
-0.10.0 has 29, 0.11.0 has 30, 0.12.0 has 31, 0.13.0 has 32, and 0.14.0 has 33. Both peers and jobs have a
-level.
+and `p2p.messages.specs.SPEC_FORMAT` together, with the first change after a release. Both peers and jobs have
+a level.
 
 A peer's level
 --------------
-It is stored in `Member.meta`, which every release passes on as it is. Older peers and clients use a feature
-only if every member's level is high enough, so the level never falls.
-
-A ring of the previous release upgrades peer by peer. Meanwhile its peers gossip, serve files, and run the
-jobs of that release's clients.
-**New work of this release needs this release on every peer.** Otherwise it is refused, with the advice to run
-`ringreduce up`. Three guards keep new work from an older peer:
-
-======================  =====================================================================================
-the older peer          guard
-======================  =====================================================================================
-is in the ring          the client refuses (`p2p.client.releases`), and so does the peer that takes the job
-joins later             it cannot read the job's spec, so it does not lead; the leader offers it nothing
-could store outputs     the leader leaves out each member below `JobPlan.level`
-======================  =====================================================================================
-
-A peer before the previous release `is_too_old`. We refuse to work with it, rather than follow its rules:
-
-- Our peers take neither jobs nor files beside it (`p2p.peer.cut_off`).
-- They send it no copies of files or results, and drop no surplus copy (`p2p.files.replication`).
-- Our client refuses to handle files in batches, which includes packs (`p2p.client.releases`).
-- `up` stops all peers before it starts any.
+**A ring runs one release.** A peer's level is stored in `Member.meta`, which every release passes on as it
+is. So peers and clients of any two releases can tell that they differ, and advise `ringreduce up`.
 
 A job's level
 -------------
@@ -69,10 +48,10 @@ __all__ = [
 ]
 
 RELEASE: Final = "0.14.0"
-LEVEL: Final = 33
+LEVEL: Final = 34
 """Of this code."""
-PREVIOUS_LEVEL: Final = 32
-"""Of release 0.13.0, the oldest whose peers may be in one ring with ours."""
+PREVIOUS_LEVEL: Final = 33
+"""Of release 0.14.0, the oldest whose peers may be in one ring with ours."""
 
 # What holds for a job from each level on.
 OWN_PARTS_LEVEL: Final = 27
