@@ -18,7 +18,7 @@ from p2p.messages.stored import Stored
 __all__ = ["MAX_SPEC_BYTES", "are_alike", "pack_spec", "spec_digest", "unpack_spec"]
 
 MAX_SPEC_BYTES = 128 << 20
-SPEC_FORMAT = 15
+SPEC_FORMAT = 16
 """Grows with `membership.features.LEVEL`, so that an older peer cannot read, lead or run a newer job."""
 
 _SPECS = Stored(JobSpec, "a job's spec", SPEC_FORMAT, MAX_SPEC_BYTES)
