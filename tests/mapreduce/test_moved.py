@@ -18,7 +18,6 @@ from mapreduce.extensions.calls.objects import handles, questions
 from mapreduce.extensions.calls.objects.object_kinds import Kind
 from mapreduce.extensions.calls.pickling import CallPickler
 from mapreduce.moved import MOVED
-from mapreduce.records.readers.rows import MissingColumn, Row
 from mapreduce.tasks import child_pool
 
 ROOT = Path(__file__).parents[2]
@@ -86,8 +85,6 @@ def test_a_fresh_process_finds_an_old_name_of_the_peers_package(old, new):
 @pytest.mark.parametrize(
     ("value", "module"),
     [
-        (Row, b"mapreduce.readers.rows"),
-        (MissingColumn, b"mapreduce.readers.rows"),
         (call_mapper._error, b"mapreduce.calls.running"),
         (first_look.Seen, b"mapreduce.interfaces.calls.first_look"),
         (questions.Unusable, b"mapreduce.interfaces.calls.objects.questions"),

@@ -11,12 +11,9 @@ from __future__ import annotations
 from functools import lru_cache
 from typing import Any
 
-from mapreduce.moved import pickled_as_in
-
 COLUMNS_SHOWN = 30
 
 
-@pickled_as_in("mapreduce.readers.rows")
 class MissingColumn(KeyError):
     """A row has no such column; the message names those there are."""
 
@@ -24,7 +21,6 @@ class MissingColumn(KeyError):
         return str(self.args[0])
 
 
-@pickled_as_in("mapreduce.readers.rows")
 class Row(dict[str, str]):
     """The fields of a row by their columns' names."""
 

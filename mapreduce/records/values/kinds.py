@@ -83,8 +83,7 @@ _kinds: dict[type, Kind] = {}
 _without_kind: set[type] = set()
 _PICKLE: Final = Kind("pickle", pickled.CODE, pickled.pickle_of)
 # A subclass loses nothing that matters with the classes of these modules, or with these attributes.
-_ROWS: Final = ("mapreduce.records.readers.rows", "mapreduce.readers.rows")  # `Row` keeps the earlier name
-_MILD: Final = (*_ROWS, "typing", "enum", "abc", "collections.abc")
+_MILD: Final = ("mapreduce.records.readers.rows", "typing", "enum", "abc", "collections.abc")
 _OF_ANY_CLASS: Final = {*dir(object), "__module__", "__dict__", "__slots__"} - {"__str__", "__eq__", "__lt__"}
 
 

@@ -18,6 +18,7 @@ from typing import Any
 from mapreduce.packing.user_code import class_table
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
 from mapreduce.records.values.class_lookup import find
+from mapreduce.tasks.caching.stored_names import module_today
 from mapreduce.tasks.division.tape_values import ExactPickler, limited_recursion
 
 __all__ = ["ResultPickles"]
@@ -112,6 +113,6 @@ class _NamingUnpickler(pickle.Unpickler):
 
     def find_class(self, module_name: str, global_name: str, /) -> Any:
         try:
-            return super().find_class(module_name, global_name)
+            return super().find_class(module_today(module_name, global_name), global_name)
         except (AttributeError, ImportError):
             return self._pickles.named(global_name)

@@ -24,6 +24,7 @@ from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
 from mapreduce.records.readers.rows import FirstArray, LookedUpRow, Row
+from mapreduce.tasks.caching.stored_names import module_as_stored
 
 __all__ = ["KEY_BYTES", "row_key"]
 
@@ -132,7 +133,9 @@ def _object(value: Any) -> str:
 def _class_name(kind: type) -> str:
     """Return its full name. The script's module is left out, since its name depends on how it is run."""
     of_script = (MAIN, job_module_name(), getattr(carried_module(), "__name__", MAIN))
-    return kind.__qualname__ if kind.__module__ in of_script else f"{kind.__module__}:{kind.__qualname__}"
+    if kind.__module__ in of_script:
+        return kind.__qualname__
+    return f"{module_as_stored(kind.__module__, kind.__qualname__)}:{kind.__qualname__}"
 
 
 def _record(value: Any) -> tuple[object, ...]:

@@ -76,6 +76,7 @@ def record(release: str, python: str | None) -> bool:
         targets["sample_edits.py"] = target
     if numbers_of(release) >= (0, 14):
         targets["sample_fallbacks.py"] = target
+        targets["sample_names.py"] = target
     for script, folder in targets.items():
         subprocess.run([python, str(HERE / script), str(folder)], env=variables, check=True)
     print(f"stored in {target}")

@@ -22,6 +22,7 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.packing.user_code.state.definitions import is_own, module_of, with_packages
 from mapreduce.packing.user_code.whose_code import names_of
 from mapreduce.tasks.caching.row_keys import row_key
+from mapreduce.tasks.caching.stored_names import module_as_stored
 
 __all__ = ["is_handle", "lasting_content", "shortest_name"]
 
@@ -83,8 +84,9 @@ def shortest_name(module: str, name: str) -> str:
     """Return the public name of something in a module. Libraries move code between private modules."""
     first = name.partition(".")[0]
     value = names_of(module).get(first)
+    module = module_as_stored(module, name)
     if value is not None:
-        module = next(one for one in with_packages(module) if names_of(one).get(first) is value)
+        module = next((one for one in with_packages(module) if names_of(one).get(first) is value), module)
     return f"{module.lstrip('_')}:{name}"
 
 

@@ -1,0 +1,37 @@
+"""The names of ringreduce's own classes and functions that caches hold.
+
+A result's pickle names the classes of its values, a row's key names the class of a dataclass, and a version
+names what the function's globals lead to. If such a name changed, users would pay for those calls again. So
+what moves keeps its stored module: enter its new one below.
+
+Readers, errors and the other public names are stored too. Enter them here when they move.
+"""
+
+from __future__ import annotations
+
+__all__ = ["STORED_NAMES", "module_as_stored", "module_today"]
+
+STORED_NAMES = {
+    ("mapreduce.job", "Job"): "mapreduce.job",
+    ("mapreduce.job", "Step"): "mapreduce.job",
+    ("mapreduce.job", "TotalOrder"): "mapreduce.job",
+    ("mapreduce.job", "identity"): "mapreduce.job",
+    ("mapreduce.packing.user_code.sentinels", "_named"): "mapreduce.packing.user_code.sentinels",
+    ("mapreduce.readers.rows", "MissingColumn"): "mapreduce.records.readers.rows",
+    ("mapreduce.readers.rows", "Row"): "mapreduce.records.readers.rows",
+    ("mapreduce.tasks.division.tape_values", "_built"): "mapreduce.tasks.division.tape_values",
+    ("mapreduce.tasks.division.tape_values", "_set_state"): "mapreduce.tasks.division.tape_values",
+}
+"""It maps a stored module and a name to the module that defines the name today."""
+
+_AS_STORED = {(today, name): stored for (stored, name), today in STORED_NAMES.items()}
+
+
+def module_today(module: str, qualified_name: str) -> str:
+    """Return the module in which to find what a pickle names."""
+    return STORED_NAMES.get((module, qualified_name.partition(".")[0]), module)
+
+
+def module_as_stored(module: str, qualified_name: str) -> str:
+    """Return the module under which a class or function counts in versions and keys."""
+    return _AS_STORED.get((module, qualified_name.partition(".")[0]), module)

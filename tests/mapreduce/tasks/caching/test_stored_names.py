@@ -1,0 +1,70 @@
+"""A cache outlives the moves of ringreduce's own classes and functions."""
+
+from dataclasses import dataclass
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from mapreduce.engines.kept.versions.installed_values import shortest_name
+from mapreduce.records.readers.rows import Row
+from mapreduce.tasks.caching import stored_names
+from mapreduce.tasks.caching.result_pickles import ResultPickles
+from mapreduce.tasks.caching.row_keys import row_key
+from mapreduce.tasks.caching.stored_names import STORED_NAMES
+from tools.release.compat import sample_names
+from tools.release.compat.opening import environment
+from tools.release.compat.releases import SAMPLES
+
+ROOT = Path(__file__).parents[4]
+RELEASES = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_names.ARCHIVE}"))
+
+
+@dataclass
+class Moved:
+    number: int
+
+
+@pytest.fixture(params=RELEASES, ids=lambda path: path.name)
+def caches(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The unpacked scripts and their caches, at a time soon after their recording."""
+    sample_names.unpack(request.param, tmp_path)
+    for name, value in environment(tmp_path, ROOT).items():
+        monkeypatch.setenv(name, value)
+    return tmp_path
+
+
+def test_each_stored_name_is_defined_where_the_table_says() -> None:
+    found = {key: getattr(import_module(module), key[1]).__module__ for key, module in STORED_NAMES.items()}
+    assert found == STORED_NAMES
+
+
+def test_a_stored_csv_row_opens_under_its_stored_module() -> None:
+    row = ResultPickles(None).opened(b"cmapreduce.readers.rows\nRow\n)\x81Vcity\nVOslo\ns.")
+    assert (type(row), row) == (Row, {"city": "Oslo"})
+
+
+def test_a_csv_row_counts_in_a_version_under_its_stored_module() -> None:
+    assert shortest_name(Row.__module__, "Row.get") == "mapreduce.readers.rows:Row.get"
+
+
+def test_a_row_keeps_its_key_when_its_class_moves(monkeypatch: pytest.MonkeyPatch) -> None:
+    before = row_key(Moved(1), "map")
+    monkeypatch.setattr(Moved, "__module__", "elsewhere")
+    assert row_key(Moved(1), "map") != before
+    monkeypatch.setitem(stored_names._AS_STORED, ("elsewhere", "Moved"), __name__)
+    assert row_key(Moved(1), "map") == before
+
+
+@pytest.mark.slow
+@pytest.mark.gate
+@pytest.mark.parametrize("script", sample_names.SCRIPTS)
+def test_caches_that_name_our_modules_give_their_rows_without_a_call_or_a_warning(
+    caches: Path, script: str
+) -> None:
+    assert sample_names.differences(caches, script) == []
+
+
+@pytest.mark.slow
+def test_so_do_the_caches_of_a_ring(caches: Path) -> None:
+    assert sample_names.differences_on_ring(caches) == []
