@@ -1,6 +1,6 @@
 """Reads, writes, replaces and removes whole files, without the cost of importing pathlib.
 
-Nothing is synced: see `durable` for that.
+Nothing is synced: see `durable` and `output_syncs` for that.
 
 Shell: uses files.
 """

@@ -34,6 +34,8 @@ _NAME = re.compile(rf"{_PREFIX}[a-z0-9_]{{8}}")
 # Of these another location is the remedy, and not another attempt.
 _WRONG_PLACE = (errno.ENOENT, errno.ENOTDIR, errno.EACCES, errno.EPERM, errno.EROFS, errno.ENAMETOOLONG)
 
+_in_use: set[str] = set()  # the paths of this process's directories
+
 
 class WorkDirectory:
     """A private directory for one run's files, removed with everything in it.  A context manager of its path.
@@ -58,6 +60,7 @@ class WorkDirectory:
                 f"cannot make a temporary directory in {base}: {error.strerror or error}; "
                 "choose another with --temp-dir or TMPDIR"
             ) from error
+        _in_use.add(self.path)
 
     def __enter__(self) -> str:
         return self.path
@@ -68,10 +71,16 @@ class WorkDirectory:
     def remove(self) -> None:
         """Remove the directory; harmless when it is gone."""
         if self.locks:
+            _in_use.discard(self.path)
             _remove_directory(self.path)
             locks, self.locks = self.locks, ()
             for lock in locks:
                 os.close(lock)
+
+
+def is_in_work_directory(path: str) -> bool:
+    """Whether a path is in a `WorkDirectory` of this process, and so will not outlast it."""
+    return any(path.startswith(directory + os.sep) for directory in _in_use.copy())
 
 
 def lock_against_cleaners(path: str | os.PathLike[str]) -> tuple[int, ...]:

@@ -22,6 +22,7 @@ from mapreduce.records.columns.layouts import without_layouts
 from mapreduce.records.outputs.styles import CSV_HEADER, PARQUET, Style, style_of
 from mapreduce.reports.report.result import Result
 from mapreduce.system.machine import reuse_large_buffers
+from mapreduce.system.output_syncs import sync_stream
 from p2p.client.connection import SILENCE_S, VIA_HINT
 from p2p.client.paced import PacedClient
 from p2p.errors import NoPeerReached, PeerError
@@ -80,11 +81,15 @@ class SwarmResult(Result):
         Raises:
             ResultGone: the parts are files in a format that does not keep the types of keys and values.
         """
+        return self._noting_fetch(self._pairs())
+
+    def _pairs(self) -> Iterator[Pair]:
+        """Leave it to the caller to `note_fetch`, once it has stored the pairs."""
         if self._has_runs:
-            return self._noting_fetch(super().__iter__())
+            return super().__iter__()
         if self._style.format not in ("jsonl", "msgpack"):
             raise self._only_bytes()
-        return self._noting_fetch(self._parsed_pairs())
+        return self._parsed_pairs()
 
     def _noting_fetch(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
         yield from pairs
@@ -174,21 +179,18 @@ class SwarmResult(Result):
             raise UsageError(f"{self._name} has {files}: name a directory with -o")
         if style.dialect:
             self._write_finished(stream)
-            return
-        if style.format == CSV_HEADER:
+        elif style.format == CSV_HEADER:
             from mapreduce.records.outputs.printing import print_with_one_header
 
             print_with_one_header(self._files(), style.compress, stream)
-            stream.flush()
-            self._note_delivery()
-            return
-        for file in self._files():
-            if self._has_runs:
-                self._convert_part(file, stream, style)
-            else:
-                while block := file.read(COPIED_BYTES):
-                    stream.write(block)
-        stream.flush()
+        else:
+            for file in self._files():
+                if self._has_runs:
+                    self._convert_part(file, stream, style)
+                else:
+                    while block := file.read(COPIED_BYTES):
+                        stream.write(block)
+        sync_stream(stream)
         self._note_delivery()
 
     def _write_finished(self, stream: BinaryIO) -> None:
@@ -197,13 +199,13 @@ class SwarmResult(Result):
         from shutil import copyfileobj
 
         from mapreduce.system.work_directory import WorkDirectory
+        from p2p.client.receiving.direct_outputs import write_result
 
         with WorkDirectory() as directory:
-            self.save(Path(directory, "parts"))
+            write_result(self, os.path.join(directory, "parts"), None, overwrite=False)
             for path in sorted(Path(directory, "parts").glob("part-*")):
                 with path.open("rb") as file:
                     copyfileobj(file, stream)
-        stream.flush()
 
     def _note_delivery(self) -> None:
         note_delivery(self._handle, self._view)

@@ -103,9 +103,11 @@ class Arrivals:
             raise TooManyFailures
 
     def flush(self) -> None:
-        """Pass on the tasks that wait for one that will never end."""
+        """Pass on the tasks that wait for one that will never end, and sync the files outside `{out}`."""
         for task in sorted(self._waiting):
             self._pass_on(task)
+        if self._new_files is not None:
+            self._new_files.sync()
 
     def _entries(self, rows: Iterator[Any]) -> Iterator[_Entry]:
         for row in rows:

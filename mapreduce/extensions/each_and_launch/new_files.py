@@ -23,6 +23,7 @@ from mapreduce.extensions.each_and_launch.command_rows import is_below
 from mapreduce.extensions.each_and_launch.templates import own_path
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.part_writing import writing
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import link_or_move
 
 __all__ = ["NewFiles", "NotStored"]
@@ -51,6 +52,7 @@ class NewFiles:
         self._local_inputs = local_inputs
         self._prefix = f".each-{zlib.crc32(os.fsencode(socket.gethostname())):08x}-"
         self._swept_folders: set[str] = set()
+        self._stored: list[str] = []
 
     def store(self, owner: str, name: str, pieces: Iterable[bytes], mode: int, time_ns: int) -> None:
         """Write the file `name` of the command for the input `owner`, unless an equal one is there.
@@ -67,6 +69,12 @@ class NewFiles:
                 if error.errno not in _REFUSALS:
                     raise
                 raise _not_stored(target, os.strerror(error.errno).lower()) from None
+        self._stored.append(target)
+
+    def sync(self) -> None:
+        """Return when the stored files are on the disk, or raise `EnvironmentFailed`."""
+        with writing("the commands' new files"):
+            sync_output(self._stored)
 
     def _target(self, owner: str, name: str) -> str:
         beside_copy = os.path.dirname(os.path.normpath(own_path(owner))) + "/"

@@ -21,8 +21,11 @@ command works again after Ctrl-C.
 6  rename `_temporary` to `_SUCCESS`                     the output is complete
 =  ====================================================  ==============================================
 
-A lock on the directory tells a running writer from a killed one. Nothing is forced to the disk, as in
-`mapreduce.records.outputs.publishing`.
+A lock on the directory tells a running writer from a killed one.
+
+Step 2 is synced at once. The new files are synced together: before step 5, or when the run stops. A file
+cannot wait for that if it replaces a result, or is appended, since a repeat would keep it even if it were
+empty. It is synced before step 4.
 
 Shell: writes, locks and removes files.
 """
@@ -49,6 +52,7 @@ from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory, folders_of
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.optional_files import names_in
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import entries_below
 
 __all__ = ["GrowingDirectory"]
@@ -104,7 +108,10 @@ class GrowingDirectory:
         return self
 
     def __exit__(self, *_: object) -> None:
-        self._cleanup.close()
+        # A stopped run keeps its files. Its own error says more than the disk's.
+        with self._cleanup, suppress(OSError):
+            if self._has_begun and (self._root / TEMPORARY).exists():
+                self._sync([*self.new, TEMPORARY])
 
     def leftovers(self) -> set[str]:
         """Return the real paths of the files that only stopped runs have written. It needs no `with`."""
@@ -154,7 +161,10 @@ class GrowingDirectory:
             self._begin()
             with open(self._root / TEMPORARY, "ab") as listing:
                 listing.writelines(map(_line, staged))
-            self.remove(self.old & (self.in_the_way(staged) - set(staged)))
+            replaced = self.old & self.in_the_way(staged)
+            if replaced or self._appends:
+                sync_output([*staged.values(), self._root / TEMPORARY], with_names=False)
+            self.remove(replaced - set(staged))
             for name, path in staged.items():
                 target = self._root / name
                 if name not in self.old and target.exists():  # the file system may ignore case
@@ -190,11 +200,13 @@ class GrowingDirectory:
         """Mark the output as complete. Unless the run appends, the remaining old results go first."""
         with writing(self.path):
             self._begin()
+            self._sync(self.new | (self.old & self.provisional))
             if not self._appends:
                 self.remove(self.old)
             self._write_listing(self._lines_of(self.old | self.new))
             self._remove_staging()
             (self._root / TEMPORARY).rename(self._root / SUCCESS)
+            self._sync([SUCCESS])
 
     def _create(self, cleanup: ExitStack) -> None:
         for folder in reversed([self._root, *self._root.parents]):
@@ -262,13 +274,19 @@ class GrowingDirectory:
             completed = self._lines_of(self.old - self.provisional)
             self._write_listing([*completed, b"\n", *self._lines_of(self.provisional)])
             (self._root / SUCCESS).unlink(missing_ok=True)
+            self._sync([SUCCESS])
             self._has_begun = True
 
     def _lines_of(self, names: Iterable[str]) -> list[bytes]:
         return [self._old_lines[name] if name in self.old else _line(name) for name in sorted(names)]
 
     def _write_listing(self, lines: Iterable[bytes]) -> None:
-        self.stage(lines).rename(self._root / TEMPORARY)
+        listing = self.stage(lines)
+        sync_output([listing])
+        listing.rename(self._root / TEMPORARY)
+
+    def _sync(self, names: Iterable[str]) -> None:
+        sync_output(f"{self._root}/{name}" for name in names)
 
     def _remove_empty(self, folders: Iterable[str]) -> None:
         for folder in sorted(filter(self._is_inside, folders), reverse=True):

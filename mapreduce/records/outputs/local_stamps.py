@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 
 from mapreduce.records.outputs.publishing import SUCCESS
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import discard
 
 __all__ = ["stamped", "take_stamp"]
@@ -28,8 +29,10 @@ def stamped(stamp: str, new_directory: str) -> Iterator[None]:
             file = stack.enter_context(open(stamp, "w+b", buffering=0))
             file.write(_identity(new_directory))
             fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        _sync(stamp)
         yield
         discard(stamp)
+        _sync(stamp)  # or it would come back after a power cut, and stop the next job
 
 
 def take_stamp(stamp: str, output: str) -> bool:
@@ -45,6 +48,11 @@ def take_stamp(stamp: str, output: str) -> bool:
         os.unlink(stamp)  # fails if its publisher has finished meanwhile
         return identity == _identity(output)
     return False
+
+
+def _sync(stamp: str) -> None:
+    with suppress(OSError):
+        sync_output([stamp])
 
 
 def _identity(directory: str) -> bytes:

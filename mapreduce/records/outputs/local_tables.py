@@ -4,6 +4,8 @@ The new folders and the `Run` wait in a hidden directory beside the table, where
 shows that the publisher lives. An empty file in the table's folder `RUNS` makes the run count as stored.
 Without that file, a dead job's hidden directory is removed.
 
+Steps 1, 4, 5 and 7 are synced before the next begins, so a power cut leaves what a kill would.
+
 Shell: exchanges, locks and removes directories.
 """
 
@@ -29,6 +31,7 @@ from mapreduce.records.outputs.publishing import SUCCESS, OutputDirectory, folde
 from mapreduce.records.outputs.table_locks import outermost, table_lock
 from mapreduce.records.outputs.table_runs import Run, TableOfRuns
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import read_bytes, write_bytes
 
@@ -106,8 +109,10 @@ class LocalTable(OutputDirectory, TableOfRuns):
         """Replace the folders that have got files."""
         folders = innermost(self._renamed)
         with writing(self.path):
-            for folder in folders:
-                write_bytes(os.path.join(self._directory, folder, SUCCESS), b"")
+            markers = [os.path.join(folder, SUCCESS) for folder in folders]
+            for marker in markers:
+                write_bytes(os.path.join(self._directory, marker), b"")
+            self._sync([*self._renamed, *markers])
             os.makedirs(self._place, exist_ok=True)
             with table_lock(self._place):
                 self._publish_folders(folders)
@@ -191,9 +196,12 @@ class LocalTable(OutputDirectory, TableOfRuns):
         return replacing.folder_states(self._place, folder).get(folder, "")
 
     def _store(self, run: Run) -> None:
-        write_bytes(os.path.join(self._hidden(run.token), _RUN), run.packed())
+        record = os.path.join(self._hidden(run.token), _RUN)
+        write_bytes(record, run.packed())
+        sync_output([record])
         os.makedirs(os.path.join(self._place, RUNS), exist_ok=True)
         write_bytes(os.path.join(self._place, RUNS, run.token), b"")
+        sync_output([os.path.join(self._place, RUNS, run.token)])
 
     def _apply(self, run: Run, *, is_own: bool) -> bool:
         staging = os.path.join(self._hidden(run.token), _NEW)
@@ -213,6 +221,7 @@ class LocalTable(OutputDirectory, TableOfRuns):
                     f"{self._name}: {shown(folder)} has been written or copied since a run was interrupted, "
                     "so it stays as it is; check whether it lacks that run's rows"
                 )
+        sync_output(os.path.join(root, folder) for root in (self._place, staging) for folder in run.old)
         self._mark_table()
         os.rename(staging, f"{staging}.done")  # or a half-removed folder could be published
         shutil.rmtree(f"{staging}.done", ignore_errors=True)
@@ -226,10 +235,13 @@ class LocalTable(OutputDirectory, TableOfRuns):
         marker = os.path.join(self._place, SUCCESS)
         if not (os.path.exists(marker) or is_value_folder(os.path.basename(self._place))):
             write_bytes(marker, b"")
+            sync_output([marker])
 
     def _forget(self, run: Run) -> None:
         with suppress(FileNotFoundError):
             os.unlink(os.path.join(self._place, RUNS, run.token))
         with suppress(OSError):  # it holds other runs
             os.rmdir(os.path.join(self._place, RUNS))
+        with suppress(OSError):  # an error would invite a repeat of a finished job
+            sync_output([os.path.join(self._place, RUNS, run.token)])
         shutil.rmtree(self._hidden(run.token), ignore_errors=True)

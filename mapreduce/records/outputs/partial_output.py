@@ -21,8 +21,9 @@ from mapreduce.errors import OutputError
 from mapreduce.records.inputs.remarks import is_of_finder
 from mapreduce.records.outputs.named_files import NamedFiles
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY
+from mapreduce.system.output_syncs import sync_output, write_synced
 from mapreduce.system.warning_lines import warn
-from mapreduce.system.whole_files import entries_below, renamed
+from mapreduce.system.whole_files import entries_below
 
 __all__ = ["is_partial_output", "replace_files"]
 
@@ -65,8 +66,8 @@ def replace_files(
         _check(directory, owner)
         old = _stamps(directory)
         new = {stamp for stamp in _stamps(arrived) if stamp[0] != SUCCESS}
-        with renamed(os.path.join(directory, PARTIAL)) as mark:  # first, in case we are interrupted
-            Path(mark).write_text(json.dumps({"job": job, "files": sorted(old | new)}))
+        mark = json.dumps({"job": job, "files": sorted(old | new)})
+        write_synced(os.path.join(directory, PARTIAL), mark.encode())  # first, in case we are interrupted
         names = {name for name, _, _ in new}
         for name in {name for name, _, _ in old} - names:
             Path(directory, name).unlink()
@@ -75,9 +76,11 @@ def replace_files(
         for name in names:
             Path(directory, name).parent.mkdir(parents=True, exist_ok=True)
             Path(arrived, name).replace(Path(directory, name))
+        sync_output(Path(directory, name) for name, _, _ in old | new)
         if is_result:
             Path(directory, PARTIAL).unlink()
             Path(arrived, SUCCESS).replace(Path(directory, SUCCESS))
+    sync_output([Path(directory, SUCCESS)])
 
 
 def _set_aside(directory: Path) -> None:

@@ -14,8 +14,8 @@ formats apart by their first bytes.  Only compressed parts have one, as other pr
 
 There are other destinations than a new directory, with the same methods (`destinations`).
 
-*Durability.*  Nothing is forced to the disk: renames order what other processes see, but after a power cut
-`_SUCCESS` may stand beside parts whose bytes were never written, as after any `cp`.
+*Durability.*  The parts are on the disk before `_temporary` goes, and `_SUCCESS` before `finish` returns
+(`mapreduce.system.output_syncs`). An output in a run's temporary directory is not synced: only we read it.
 
 Shell: writes parts.
 """
@@ -24,7 +24,7 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Protocol
 
@@ -36,7 +36,9 @@ from mapreduce.records.outputs.listed_files import is_folder_part, is_value_fold
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.output_syncs import sync_output, write_synced
 from mapreduce.system.whole_files import discard, write_bytes
+from mapreduce.system.work_directory import is_in_work_directory
 
 __all__ = [
     "Destination",
@@ -326,6 +328,19 @@ class OutputDirectory(NumberedParts):
         Raises:
             EnvironmentFailed: the disk is full, or fails.
         """
+        if is_in_work_directory(self._directory):
+            self._mark(listing)
+            return
+        with writing(self.path):
+            self._sync(self._renamed)  # while `_temporary` still tells readers that parts may be missing
+            if listing:  # without all of it, a later job would not know the files as ours
+                self._mark(listing, write_synced)
+            else:
+                self._mark(listing)
+                self._sync([SUCCESS])
+
+    def _mark(self, listing: bytes, write: Callable[[str, bytes], None] = write_bytes) -> None:
+        """Put `_SUCCESS` in the place of the attempts' folder."""
         marker = os.path.join(self._directory, SUCCESS)
         with writing(marker):
             # An attempt that its engine has given up may still add a file.
@@ -333,7 +348,10 @@ class OutputDirectory(NumberedParts):
             with suppress(FileNotFoundError):
                 shutil.rmtree(os.path.join(self._directory, TEMPORARY))
             failpoint("publish.mark")
-            write_bytes(marker, listing)
+            write(marker, listing)
+
+    def _sync(self, names: Iterable[str]) -> None:
+        sync_output(os.path.join(self._directory, name) for name in names)
 
     def abort(self) -> None:
         """Remove everything that was made here; does nothing before `prepare`, never raises OSError."""

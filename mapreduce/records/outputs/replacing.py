@@ -2,7 +2,8 @@
 
 The new output is made whole in a hidden directory beside the old one; then the two are swapped, which
 Linux and macOS do in one system call.  So whoever looks, after a crash at any moment too, finds the old
-output or the new one, and nothing in between.  What is then the old one is removed.
+output or the new one, and nothing in between.  What is then the old one is removed.  That holds after a
+power cut too: the new output is synced before the exchange, and the exchange before the removal.
 
 A file system that cannot exchange names gets two renames.  A crash between them leaves both outputs, whole,
 in hidden directories, and the next job that replaces this output puts the old one back first.
@@ -57,10 +58,12 @@ from mapreduce.records.outputs.publishing import (
     OutputDirectory,
     folders_of,
     refuse_unfinished,
+    writing,
 )
 from mapreduce.records.outputs.repeats import announce_earlier_run
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.outputs.table_locks import table_lock
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import discard, read_bytes
 
@@ -103,6 +106,7 @@ class ReplacedDirectory(OutputDirectory):
         self._stamp = os.path.join(parent, f"{hidden_prefix(name)}stamp")
         self._inputs = inputs
         self._hidden: HiddenDirectory | None = None
+        self._keeps_old = False
 
     def check(self) -> None:
         """See whether the directory can be made, or replaced. Announce an interrupted replacement.
@@ -177,7 +181,9 @@ class ReplacedDirectory(OutputDirectory):
             OutputError: somebody has put another file there meanwhile, or has changed a folder.
             EnvironmentFailed: the disk is full, or fails.
         """
-        super().finish(listing)
+        self._mark(listing)  # first, since a sweep removes only the files that it lists
+        with writing(self.path):
+            self._sync([*self._renamed, SUCCESS])
         start = self._start or {}
         is_of_table = self._in_folders or start or any(outputs_around(self._place))
         with table_lock(self._place) if is_of_table else nullcontext():
@@ -194,6 +200,12 @@ class ReplacedDirectory(OutputDirectory):
         except OSError as error:
             reason = error.strerror or error
             raise EnvironmentFailed(f"{shown(self.path)}: cannot be replaced: {reason}") from error
+        with writing(self.path):
+            try:
+                sync_output([self._place, self._directory])
+            except OSError:
+                self._keeps_old = True  # the disk may have no other version; the next job removes it
+                raise
 
     def abort(self) -> None:
         """Remove what was made for the new output; the old one stays."""
@@ -214,7 +226,8 @@ class ReplacedDirectory(OutputDirectory):
         super()._remove_made()
 
     def _let_go(self) -> None:
-        _remove(self._directory)
+        if not self._keeps_old:
+            _remove(self._directory)
         if self._hidden is not None:
             self._hidden.release()
         self._hidden = None
@@ -324,11 +337,13 @@ def _sweep(parent: str, name: str, *, leaves_old: bool = False) -> None:
 
 def _remove(path: str) -> None:
     """Remove an output's files and the directory, if nothing else is in it."""
+    marker = os.path.join(path, SUCCESS)
     with suppress(OSError):
+        if os.path.exists(marker):  # an interrupted job may have moved it here, and not synced that
+            sync_output([path])
         for temporary in (TEMPORARY, RUNS):
             shutil.rmtree(os.path.join(path, temporary), ignore_errors=True)
         # `_SUCCESS` goes last: it says which files are ours.
-        marker = os.path.join(path, SUCCESS)
         listed = names_listed(read_bytes(marker)) if os.path.exists(marker) else set()
         folders = folders_of(listed)
         for directory, _, names in os.walk(path, topdown=False):  # it follows no link
@@ -350,7 +365,7 @@ def _remove(path: str) -> None:
 
 
 def move_into_place(new: str, place: str) -> None:
-    """Give a directory its final name. What had that name is then at `new`."""
+    """Give a directory its final name. What had that name is then at `new`. The caller syncs both."""
     if os.path.isdir(place):
         with suppress(OSError):  # some file systems have no modes
             shutil.copymode(place, new)

@@ -1,4 +1,4 @@
-"""Maps local files to ring names for a put, and writes fetched files atomically.
+"""Maps local files to ring names for a put, and fetched files to their paths.
 
 Lists, makes and renames files.
 """
@@ -7,16 +7,15 @@ from __future__ import annotations
 
 import contextlib
 import os
-import stat
 from collections.abc import Callable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, BinaryIO
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import InputError, UsageError
 from mapreduce.records.inputs.names import is_ring, ring_name
 from mapreduce.records.inputs.remarks import Remark, Remarks, is_table_log, refuse_half_published
 from mapreduce.records.inputs.split_planning import InputSource, expand
-from mapreduce.system.whole_files import renamed
 from p2p.client.file_reading import FileLost
+from p2p.client.storing.fetched_files import FetchedFiles, whole_file
 from p2p.client.storing.surplus_parts import find_surplus, remove_surplus
 from p2p.files.catalogue import why_no_name
 from p2p.packs import MAX_PACKED_FILES, is_packed
@@ -136,16 +135,18 @@ def fetch_below(
     if surplus.files and not overwrites:
         refuse_existing(str(surplus.files[0]))
     remove_surplus(surplus, markers)
-    ordered = sorted(zip(rows, paths, strict=True), key=lambda pair: pair[1] in markers)
-    contents = _read_ahead(client, [row for row, _ in ordered])
-    for (row, path), content in zip(ordered, contents, strict=True):
-        directory_for(path)
-        with whole_file(path) as file:
-            if content is None:
-                client.get(parts.get(row.name) or client.file(row.name), file.write, on_progress)
-            else:
-                file.write(content)
-                on_progress(len(content))
+    for are_markers in (False, True):
+        some = [pair for pair in zip(rows, paths, strict=True) if (pair[1] in markers) == are_markers]
+        contents = _read_ahead(client, [row for row, _ in some])
+        with FetchedFiles(directory) as files:
+            for (row, path), content in zip(some, contents, strict=True):
+                directory_for(path)
+                with files.open(path) as file:
+                    if content is None:
+                        client.get(parts.get(row.name) or client.file(row.name), file.write, on_progress)
+                    else:
+                        file.write(content)
+                        on_progress(len(content))
     listed = {row.name: row.file for row in rows}
     is_plain_output = f"{prefix}_SUCCESS" in listed.keys() - parts.keys()
     if is_plain_output and {row.name: row.file for row in client.files(prefix)} != listed:
@@ -195,30 +196,3 @@ def refuse_existing(path: str) -> None:
     """
     if os.path.lexists(path):
         raise UsageError(f"{path}: it exists, and --no-overwrite is given")
-
-
-@contextlib.contextmanager
-def whole_file(path: str) -> Iterator[BinaryIO]:
-    """Open a file that appears only when it is completely written. A failure leaves nothing behind.
-
-    A symbolic link is followed, and an existing file keeps its mode. A pipe or device is written directly,
-    since a rename would replace it with a file.
-
-    Raises:
-        UsageError: it cannot be made or written.
-    """
-    try:
-        mode = None
-        with contextlib.suppress(FileNotFoundError):
-            mode = os.stat(path).st_mode
-        if mode is not None and not stat.S_ISREG(mode) and not stat.S_ISDIR(mode):
-            with open(path, "wb") as file:
-                yield file
-            return
-        with renamed(os.path.realpath(path)) as partial, open(partial, "wb") as file:
-            if mode is not None:
-                with contextlib.suppress(OSError):  # some file systems have no modes
-                    os.fchmod(file.fileno(), stat.S_IMODE(mode))
-            yield file
-    except OSError as error:
-        raise UsageError(f"{path}: it cannot be written: {error.strerror or error}") from None

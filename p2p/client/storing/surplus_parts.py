@@ -19,6 +19,7 @@ from mapreduce.errors import UsageError
 from mapreduce.records.inputs.value_folders import is_value_folder
 from mapreduce.records.outputs.listed_files import names_listed
 from mapreduce.records.outputs.styles import is_part
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.plain_text import counted, plain, some_of
 from mapreduce.system.warning_lines import warn
 
@@ -85,8 +86,10 @@ def remove_surplus(surplus: Surplus, markers: Collection[str]) -> None:
     """
     try:
         undoing = _save(surplus.files) if surplus.files else ""
-        for path in (*filter(os.path.isfile, markers), *map(str, surplus.files)):
-            os.unlink(path)
+        for paths in ([*filter(os.path.isfile, markers)], [*map(str, surplus.files)]):
+            for path in paths:
+                os.unlink(path)
+            sync_output(paths)  # or a power cut could bring an old `_SUCCESS` back, beside other parts
     except OSError as error:
         raise UsageError(f"an earlier fetch cannot be replaced: {error}; name another directory") from None
     if surplus.files:

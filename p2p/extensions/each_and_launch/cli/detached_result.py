@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from itertools import chain
 from typing import Any
@@ -42,14 +42,21 @@ from p2p.extensions.each_and_launch.client.run_notes import RunNote
 __all__ = ["deliver_detached"]
 
 
-def deliver_detached(job: str, rows: Iterable[Any], options: FollowOptions) -> int:
-    """Print the script's output and store its changes. Return its exit code, or 1 if a change is missing."""
+def deliver_detached(
+    job: str, rows: Iterable[Any], options: FollowOptions, on_stored: Callable[[], None] = lambda: None
+) -> int:
+    """Print the script's output and store its changes. Return its exit code, or 1 if a change is missing.
+
+    Args:
+        on_stored: It is called once all changes are on the disk, so that the ring's copy is not the only one.
+    """
     receiver = Receiver()
     next_run = NextRun()
     changes, pieces = _read_up_to_content(job, iter(rows), receiver, next_run)
     problems = list(receiver.failures)
     if problems and (command := next_run.command()):
         problems[-1] += f"; run: {command}"
+    missing: list[str] = []
     if options.output is not None:
         write_files(job, files_for_output(changes, pieces), options)
         if not is_url(options.output):
@@ -60,7 +67,10 @@ def deliver_detached(job: str, rows: Iterable[Any], options: FollowOptions) -> i
             warn(f"deletions, links and empty folders are only listed, in {where}: {names}")
     elif changes:
         with run_notes.locked(job):
-            problems += _store_here(job, changes, pieces, options)
+            missing = _store_here(job, changes, pieces, options)
+    if not missing:
+        on_stored()
+    problems += missing
     for problem in problems:
         click.echo(f"error: {problem}", err=True)
     return receiver.exit_code or (FAILED if problems else 0)
@@ -105,7 +115,6 @@ def _store_here(
     project = (noted or run_note).shared.project
     is_for_copy = project != run_note.shared.project and os.path.isdir(project)
     if outcome.settled and not is_for_copy:  # the project itself still waits for its changes
-        os.sync()  # a power cut must not leave empty files that count as settled
         try:
             run_notes.save(job, replace(run_note, settled=(*run_note.settled, *outcome.settled)))
         except OutputError as error:

@@ -8,7 +8,7 @@ import pickle
 import re
 import stat
 import time
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -48,6 +48,7 @@ from p2p.client.files import FileClient
 from p2p.client.job_client import JobClient
 from p2p.client.jobs import JobHandle
 from p2p.client.progress import is_detached
+from p2p.client.results import note_fetch
 from p2p.client.sending.kept import SwarmStore
 from p2p.client.sending.kept_client import KeptClient
 from p2p.client.sending.launched import mark_of
@@ -264,22 +265,27 @@ def deliver(handle: JobHandle, options: FollowOptions, shown: ScriptOutput) -> i
             end_jobs(handle.client, handle.id)
     if state in (JobStatus.FAILED, JobStatus.CANCELLED):
         deliver_partial(handle, options, is_running=False)
-    rows = shown.unseen(row for _, row in handle.result())
+    rows = shown.unseen(row for _, row in handle.result()._pairs())
     deliver_rows = deliver_detached if is_detached(handle.status()) else _deliver_launched
-    exit_code = deliver_rows(handle.id, rows, options)
+    exit_code = deliver_rows(handle.id, rows, options, partial(note_fetch, handle, handle.status()))
     with suppress(PeerError):  # then they end with their time to live
         remove_leftovers(handle.client, handle.id)
     return exit_code
 
 
-def _deliver_launched(job: str, rows: Iterable[Any], options: FollowOptions) -> int:
+def _deliver_launched(
+    job: str, rows: Iterable[Any], options: FollowOptions, on_stored: Callable[[], None]
+) -> int:
     receiver = Receiver()
     files = receiver.files(rows)
     if options.output is not None:
         write_files(job, files, options)
+        on_stored()
     elif names := [name for name, *_ in files]:
         command = f"ringreduce attach {job} -o DIR {options.where.flags}"
         warn(f"the script has written {plain(some_of(names, 3))}; fetch its files with  {command}")
+    else:
+        on_stored()
     for failure in receiver.failures:
         click.echo(f"failed: {failure}", err=True)
     return receiver.exit_code or (FAILED if receiver.failures else 0)

@@ -33,8 +33,10 @@ from dataclasses import dataclass
 from itertools import islice
 
 from mapreduce.errors import ShareFailed
+from mapreduce.records.outputs.part_writing import writing
 from mapreduce.system.compatibility import keeps_deleted_files
 from mapreduce.system.optional_files import names_in
+from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to, with_parents
 from mapreduce.system.sharing.share_errors import Failures
 from mapreduce.system.whole_files import discard
@@ -122,10 +124,12 @@ def copy_back(
     finally:
         copying.close()
     pending = copying.pending(wanted, has_failed=error is not None)
+    settled_now = [name for name in wanted if name not in pending]
+    copying.sync(settled_now)  # a power cut must not leave empty files that count as settled
     unshared = [os.fsdecode(change.path) for name, change in zip(names, changes, strict=True) if not name]
     folders = {os.path.dirname(os.fsdecode(change.path)) for change in changes}
     return PassResult(
-        settled=[name for name in wanted if name not in pending],
+        settled=settled_now,
         pending=sorted(pending),
         unshared=[path for path in unshared if path not in folders],
         edited_inputs=since.edited_inputs() if wanted else [],
@@ -157,6 +161,7 @@ class _CopyBack:
         self._context = HarvestContext(0, _PEER, destination)
         self._harvests = Harvests(0, _PEER, destination)
         self._conflicts: set[str] = set()  # those of which the user has both versions
+        self._copies: list[AnchoredPath] = []  # the script's versions of those
         self._taken_folders: set[str] = set()  # the user has something else at these names
 
     def name_of(self, path: bytes) -> str:
@@ -254,6 +259,11 @@ class _CopyBack:
             unfinished.update(with_parents(name))
         return pending
 
+    def sync(self, names: Iterable[str]) -> None:
+        """Return when the changes of these names are on the disk, or raise `EnvironmentFailed`."""
+        with writing(self._shared.project):
+            sync_output([*map(self._named.anchored, names), *self._copies])
+
     def close(self) -> None:
         """Drop what is staged and not applied."""
         self._harvests.discard()
@@ -300,7 +310,8 @@ class _CopyBack:
                 self._failures.add(f"{problem}; the script has a folder there")
             self._taken_folders.add(name)
         else:
-            copy = self._named.shown(self._store_beside(location, change, content))
+            self._copies.append(self._store_beside(location, change, content))
+            copy = self._named.shown(self._copies[-1])
             self._failures.add(f"{problem}; the script's version is {copy}")
         self._conflicts.add(name)
 
