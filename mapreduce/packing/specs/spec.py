@@ -401,6 +401,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         caches: Tasks log results for these. Their tables are among `side_inputs`; see `p2p.client.caches`.
         cache_versions: The job accepts only the results of these versions. It is empty if any may count.
         lists_failure: If it fails, it stays listed until a client has seen that; see `p2p.traces.history`.
+        is_inner: A script or pool reads the result itself, so it does not wait for good.
         runs_once: Neither of two peers continues the job alone; see `p2p.jobs.recovery.pair_rules`.
         input_contents: If the user chose the job's id, this digest covers the contents of all inputs; see
             `p2p.client.sending.input_contents`.
@@ -440,6 +441,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     lists_failure: bool = False
     runs_once: bool = False
     input_contents: Hex = ""
+    is_inner: bool = False
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")
@@ -460,7 +462,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         return len(self.steps) == 1 and self.steps[0].map_only and self.steps[0].name == CARRIER_STEP
 
     def lives_s(self, *, has_result: bool) -> float:
-        """Return how long the ended job is retained, unless it is released or still needed."""
+        """Return how long the ended job is retained, unless it is released, needed or unfetched."""
         if self.awaits_reader and has_result:
             return MAX_TTL_S
         return max(self.ttl_s, PUBLISHING_S) if self.output else self.ttl_s

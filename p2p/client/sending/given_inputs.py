@@ -47,7 +47,7 @@ from p2p.client.resubmitting.draft import Draft, PackedParams
 from p2p.client.sending.in_place import InPlace
 from p2p.client.sending.submit_client import InputsNotThere, SubmitClient
 from p2p.client.sending.unfit_peers import Unfit, submitted_to_fit_peers
-from p2p.client.sending.yielding import awaits_reader, may_yield
+from p2p.client.sending.yielding import with_retention
 from p2p.messages import jobs as q
 from p2p.messages.specs import MAX_SPEC_BYTES, pack_spec
 
@@ -307,10 +307,7 @@ class GivenInputs:
         if self.peers is not None:
             sources = self.peers.planned(sources)
         spec = spec_of(job, code, sources, self._options, self.side_inputs)
-        awaits = awaits_reader(self._options) and not spec.plan.is_carrier
-        plan = replace(spec.plan, may_yield=may_yield(job, self._options), awaits_reader=awaits)
-        lists_failure = self._options["ttl_s"] is None and not plan.is_carrier
-        spec = replace(spec, plan=replace(plan, lists_failure=lists_failure))
+        spec = replace(spec, plan=with_retention(spec.plan, job, self._options))
         if self.ring is not None:
             spec = self.ring.anchored(spec)
         if self.peers is not None:

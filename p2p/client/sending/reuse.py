@@ -170,8 +170,8 @@ class SwarmReuse:
             reuse=reuse,
             out_format=last.out_format,
             ttl_s=max([whole.ttl_s, *lasts_s]),
-            # Kept steps have their own time to live, and a session reads its results at once.
-            awaits_reader=whole.awaits_reader and self._kept.is_alone and not lasts_s,
+            # A session reads its results at once, and its kept steps have their own time to live.
+            awaits_reader=whole.awaits_reader and self._kept.is_alone,
         )
         return replace(spec, plan=self._plan)
 

@@ -7,18 +7,27 @@ from __future__ import annotations
 
 import os
 
+from msgspec.structs import replace
+
 from mapreduce.interfaces.sessions.job_ownership import Retention, is_owned, result_retention
 from mapreduce.job import Job
 from mapreduce.packing.specs.options import SubmitOptions
+from mapreduce.packing.specs.spec import JobPlan
 from p2p.client.resubmitting.rules import why_only_once
 
-__all__ = ["awaits_reader", "may_yield"]
+__all__ = ["may_yield", "with_retention"]
 
 
-def awaits_reader(options: SubmitOptions) -> bool:
-    """Return whether the result outlasts its hour until somebody fetches it."""
-    # A nightly script may always choose the same id, and would start no job while the last one is listed.
-    return options["ttl_s"] is None and not options["job_id"]
+def with_retention(plan: JobPlan, job: Job, options: SubmitOptions) -> JobPlan:
+    """Return the plan with the fields that say how long its result stays."""
+    awaits_reader = options["ttl_s"] is None and not plan.is_carrier
+    return replace(
+        plan,
+        may_yield=may_yield(job, options),
+        awaits_reader=awaits_reader,
+        lists_failure=awaits_reader,
+        is_inner=is_owned(),
+    )
 
 
 def may_yield(job: Job, options: SubmitOptions) -> bool:

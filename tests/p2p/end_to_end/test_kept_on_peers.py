@@ -208,8 +208,8 @@ def test_a_restarted_script_joins_its_running_job(swarm: LocalSwarm, tmp_path: P
     assert (dict(result)["w5"], result.report()["reuse"]["reused_tasks"]) == (4, 6)
 
 
-def test_the_result_of_a_job_that_reuses_every_task_waits_for_its_reader(swarm: LocalSwarm) -> None:
-    for reuses in (False, True):
+def test_the_result_of_a_job_with_kept_steps_waits_for_its_reader(swarm: LocalSwarm) -> None:
+    for _computes_then_reuses in range(2):
         with swarm.submit(count(), "logs", keep="unfetched") as handle:
             handle.result()
-            assert handle.status().awaits_reader == reuses
+            assert handle.status().awaits_reader

@@ -10,12 +10,13 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
+from mapreduce.interfaces.sessions.job_ownership import owning
 from mapreduce.job import Job
 from mapreduce.packing.specs.options import with_defaults
 from mapreduce.packing.specs.spec import JobPlan, Reuse
 from p2p.answers.releases import REMEMBERED_BYTES, JobReleases
 from p2p.client.results import SwarmResult
-from p2p.client.sending.yielding import awaits_reader, may_yield
+from p2p.client.sending.yielding import may_yield, with_retention
 from p2p.jobs.results.leases import Leases
 from p2p.messages.results import Released
 from p2p.storage.store import Store
@@ -93,9 +94,20 @@ def test_a_result_may_yield_unless_its_user_wants_it_kept(
     assert may_yield(Job(lambda line: [(line, 1)]), with_defaults(options)) is expected
 
 
-def test_a_chosen_id_is_free_again_after_an_hour_even_if_nobody_fetches() -> None:
-    assert awaits_reader(with_defaults({}))
-    assert not awaits_reader(with_defaults({"job_id": JOB}))
+def retained(**options: Any) -> JobPlan:
+    return with_retention(PLAN, Job(lambda line: [(line, 1)]), with_defaults(options))
+
+
+def test_a_result_waits_for_its_reader_unless_it_has_a_time_to_live() -> None:
+    assert retained().awaits_reader
+    assert retained(job_id=JOB).awaits_reader
+    assert not retained(ttl_s=60).awaits_reader
+
+
+def test_only_the_jobs_of_a_session_are_inner() -> None:
+    assert not retained().is_inner
+    with owning():
+        assert retained().is_inner
 
 
 @pytest.mark.parametrize("is_allowed", [False, True])
