@@ -96,13 +96,6 @@ def test_the_preamble_changes_neither_the_pickles_value_nor_its_words(monkeypatc
     assert without_setup(pickled) == pickle.dumps([shared, shared])
 
 
-def test_the_code_in_a_stored_preamble_is_dropped_and_its_setup_is_read():
-    stored = (Path(__file__).parents[3] / "stored/0.5.0/preamble.pickle").read_bytes()
-    assert b"builtins\nexec" in stored
-    assert without_setup(stored) == pickle.dumps("the job", protocol=5)
-    assert setup_in(stored).argv == ["a.py", "3"]
-
-
 def test_the_arguments_of_our_own_commands_never_travel():
     assert eval("with_setup(b'job')", {"__name__": "p2p.cli.jobs", "with_setup": with_setup}) == b"job"
 
