@@ -7,7 +7,7 @@ rename that follows the last successful step.
 
 Between processes an error travels as its class name, its text and its `Cause`, never as a pickle; see
 `error_named`. The text is for people. Code decides by the class or by the cause.
-`tests/test_decisions.py` lists where it must look at words, as in the records of earlier releases.
+`tests/test_decisions.py` lists where it must look at words.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class Cause(StrEnum):
     """
 
     UNSTATED = ""
-    """The record has no code; see `read_cause`."""
+    """The record has no code."""
     OTHER = "other"
     NO_ROOM = "no_room"
     """A peer could not store an attempt's input, or what the attempt wrote; or its cache's disk fails."""
@@ -53,21 +53,6 @@ class Cause(StrEnum):
     @classmethod
     def _missing_(cls, _value: object) -> Cause:
         return cls.OTHER
-
-
-def read_cause(stated: Cause, text: str) -> Cause:
-    """Return the cause of a stored failure.
-
-    Records of releases up to 0.5 have only a text. The words below are those of that release, and do not
-    follow today's messages.
-    """
-    if stated is not Cause.UNSTATED:
-        return stated
-    if text.endswith("the peer's disk is full"):
-        return Cause.NO_ROOM
-    if "is on no running peer" in text:
-        return Cause.BLOCK_LOST
-    return Cause.OTHER
 
 
 class RingreduceError(Exception):

@@ -67,13 +67,10 @@ class StepSetup:
             more.
         compresses_runs: Map tasks compress their runs where that pays.
         digests_runs: Map tasks report a digest of each run.
-        sorts_large_runs: Map tasks must sort large runs, because a reduce task of release 0.9 would sort an
-            unsorted run in memory.
         may_divide: The engine can divide running tasks; see `mapreduce.tasks.division`.
         has_other_machines: Its idle slots may be elsewhere, out of reach for a reducer's forks.
         peer: On a ring, the tasks run on the peer with this id.
-        max_attempts: A call may be tried this often. With 0 the engine takes no `TaskSaved` or `FailedCall`,
-            and tapes have the format of release 0.11.
+        max_attempts: A call may be tried this often. With 0 the engine takes no `TaskSaved` or `FailedCall`.
         pickled: In a child, these are the bytes that it came in. User code may change `params` there.
     """
 
@@ -97,7 +94,6 @@ class StepSetup:
     may_lack_partitions: bool = False
     compresses_runs: bool = False
     digests_runs: bool = False
-    sorts_large_runs: bool = False
     may_divide: bool = False
     has_other_machines: bool = False
     peer: str = ""
@@ -436,7 +432,6 @@ class CallReport:
         notices: They are as in `TaskDone`, but are sent only if they have changed.
         is_last: This report completes the answer to the order.
         is_spent: The process has reached `CallOrder.max_calls`, and begins no further order.
-        took_number: Unused. It keeps its place, since fields travel by position.
         took_s, cpu_s, memory_bytes: They are set in the last report of a watched batch. `memory_bytes` is the
             resident memory.
     """
@@ -450,7 +445,6 @@ class CallReport:
     notices: list[str] = field(default_factory=list)
     is_last: bool = False
     is_spent: bool = False
-    took_number: bool = False
     took_s: float = 0.0
     cpu_s: float = 0.0
     memory_bytes: int = 0

@@ -113,8 +113,7 @@ class JobTable:
 
     def packed(self, record: JobRecord) -> bytes:
         """Return a record as a register holds it; it will soon be asked about."""
-        plan = self.plan(record.job)
-        payload = pack_record(record, plan.level if plan else None, self._pages)
+        payload = pack_record(record, self._pages)
         self._last = (payload, record)
         return payload
 

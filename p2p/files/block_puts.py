@@ -341,9 +341,7 @@ class BlockPuts:
         if client is None:
             return
         connection, number = client
-        answer = f.BlockPut(
-            number=number, upload=name, received=received, decompresses=True, sent_at_s=now, **more
-        )
+        answer = f.BlockPut(number=number, upload=name, received=received, sent_at_s=now, **more)
         self._context.answer(connection, answer)
 
     def no_more_awaited(self, file: str, block: int, node: NodeId, now: float) -> None:

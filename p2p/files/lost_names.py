@@ -50,7 +50,6 @@ from p2p.files.roster import Roster
 from p2p.files.voters import Voters
 from p2p.messages import files as f
 from p2p.messages.keys import NAMES_LOST, NAMES_META
-from p2p.messages.questions import Refused
 from p2p.messages.shortfall import lost_names_text
 from p2p.reasons import FileReason
 
@@ -101,15 +100,13 @@ class LostNames:
             self._review_own(self._names, now, has_joined)
         self._lost_since = min(self._lost_since, now) if NAMES_LOST in self._marks().values() else inf
 
-    def refusal(self, question: f.AskFiles, now: float) -> f.FilesAre | Refused | None:
+    def refusal(self, question: f.AskFiles, now: float) -> f.FilesAre | None:
         """Return the answer to a listing that might be incomplete; None if it may be given."""
         lost = sorted(node for node, mark in self._marks().items() if mark == NAMES_LOST)
         # Uploads and kept tasks whose names are missing are made again.
         if (self.is_restored and not lost) or question.may_be_stale or question.prefix.startswith(INPUTS):
             return None
         text = lost_names_text(lost[0] if lost else self._context.me)
-        if not question.patience_s:
-            return Refused(number=question.number, kind="behind", text=text)
         may_pass = now - self._lost_since < PATIENCE_S
         reason = FileReason.BUSY if may_pass else FileReason.QUORUM
         return f.FilesAre(

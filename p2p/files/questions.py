@@ -26,16 +26,12 @@ from p2p.files.catalogue import INPUTS, STAGING, Catalogue
 from p2p.files.catching_up import CatchingUp
 from p2p.files.confirming import Check, Confirming
 from p2p.messages import files as f
-from p2p.messages.questions import Refused
 from p2p.reasons import FileReason
 from p2p.transport.interface import Connection
 
 __all__ = ["HeldQuestions", "Question"]
 
 MAX_HELD: Final = 4_096
-LONGEST_S: Final = 12.0
-# For a client that states no patience.
-UNSTATED_S: Final = 2.7
 
 Question = f.BeginPut | f.NameFile | f.AskFile | f.AskFiles | f.AskMany | f.NameMany
 
@@ -73,8 +69,7 @@ class HeldQuestions:
 
     def take(self, question: Question, connection: Connection, now: float) -> None:
         """Answer a question now if possible, or else hold it."""
-        patience_s = question.patience_s or (LONGEST_S if isinstance(question, f.NameFile) else UNSTATED_S)
-        held = _Held(question, connection, now + min(patience_s, LONGEST_S))
+        held = _Held(question, connection, now + min(question.patience_s, f.LONGEST_PATIENCE_S))
         if len(self._held) >= MAX_HELD:
             self._refuse(held, now)
         elif not self._try(held, now):
@@ -159,7 +154,7 @@ class HeldQuestions:
             is_final = True
             me = self._context.me
             text = f"peer {me} is behind and cannot store names ({error}): ask another one with --peer"
-        is_behind = bool(question.patience_s) and not is_final
+        is_behind = not is_final
         reason = FileReason.BUSY if is_behind else FileReason.QUORUM
         fields: dict[str, Any] = {
             "number": question.number,
@@ -173,8 +168,6 @@ class HeldQuestions:
                 answer = f.PutBegun(**fields)
             case f.NameFile():
                 answer = f.FileNamed(**fields, cause=Cause.CONTESTED if is_behind else Cause.OTHER)
-            case f.AskFile() | f.AskFiles() if not question.patience_s:
-                answer = Refused(number=question.number, kind="behind", text=text[:1024])
             case f.AskFile():
                 answer = f.FileIs(entry=None, **fields)
             case f.AskFiles():

@@ -27,7 +27,6 @@ from collections.abc import Collection, Sequence
 
 from mapreduce.engines.ring.replicas.placement import can_work, keepers_ring
 from membership.consensus.register import AcceptorId, Group, majority, next_group
-from membership.features import level_of
 from membership.view import Member, NodeId, Status, View
 from p2p.core.context import Context
 from p2p.core.registers import JobRegisters
@@ -58,15 +57,12 @@ def acceptor_of(member: Member) -> AcceptorId | None:
     return AcceptorId(member.id, disk) if disk else None
 
 
-def acceptors(job: str, view: View, keepers: Collection[AcceptorId] = (), level: int = 0) -> list[AcceptorId]:
-    """Return the acceptors that are here: `keepers` first, then the job's owners, spread over the zones.
-
-    Peers below the `level` of the job's plan are left out, since they may be unable to read its record.
-    """
+def acceptors(job: str, view: View, keepers: Collection[AcceptorId] = ()) -> list[AcceptorId]:
+    """Return the acceptors that are here: `keepers` first, then the job's owners, spread over the zones."""
     ring = keepers_ring(view)
     if not len(ring):
         return []
-    by_id = {member.id: member for member in view.ring_members if level_of(member) >= level}
+    by_id = {member.id: member for member in view.ring_members}
     owners = ring.owners(f"job/{job}", len(ring))
     found = {node: one for node in owners if node in by_id and (one := acceptor_of(by_id[node]))}
     staying = [node for node in found if found[node] in keepers]
@@ -74,13 +70,13 @@ def acceptors(job: str, view: View, keepers: Collection[AcceptorId] = (), level:
 
 
 def first_group(
-    job: str, replicas: int, view: View, willing: set[NodeId], voters: Collection[NodeId] = (), level: int = 0
+    job: str, replicas: int, view: View, willing: set[NodeId], voters: Collection[NodeId] = ()
 ) -> tuple[AcceptorId, ...]:
     """Return the first 2R-1 willing owners of the job's key, or the largest odd number there is.
 
     In a ring of two it is both peers (`p2p.jobs.recovery.pair_rules`).
     """
-    found = [acceptor for acceptor in acceptors(job, view, level=level) if acceptor.node in willing]
+    found = [acceptor for acceptor in acceptors(job, view) if acceptor.node in willing]
     if len(found) == 2 and forms_pairs(view, replicas, voters):
         return tuple(found)
     count = min(2 * replicas - 1, len(found))
@@ -88,10 +84,10 @@ def first_group(
 
 
 def next_members(
-    job: str, group: Group, replicas: int, view: View, voters: Collection[NodeId] = (), level: int = 0
+    job: str, group: Group, replicas: int, view: View, voters: Collection[NodeId] = ()
 ) -> tuple[AcceptorId, ...] | None:
     """Return the next group for one of a job's registers; None to keep the current one."""
-    alive = acceptors(job, view, group.members, level)
+    alive = acceptors(job, view, group.members)
     chosen = next_group(group.members, alive, 2 * replicas - 1)
     is_pair = len(alive) == 2 and forms_pairs(view, replicas, voters)
     if chosen is None and is_pair and not _misses_one(group, view):
@@ -195,8 +191,7 @@ def is_needed(
         plan = table.plan(job)
         replicas = plan.replicas if plan is not None else (len(members) + 1) // 2
         group = Group(key=key, place=vote.place, members=members)
-        level = plan.level if plan is not None else 0
-        if next_members(job, group, replicas, context.view, context.absent_voters(), level) is not None:
+        if next_members(job, group, replicas, context.view, context.absent_voters()) is not None:
             return True
     return False
 

@@ -285,7 +285,7 @@ class JobLeading(JobPart):
             return
         view = self._context.view
         voters = self._context.absent_voters()
-        members = next_members(job, group, plan.replicas, view, voters, plan.level)
+        members = next_members(job, group, plan.replicas, view, voters)
         if members is not None:
             failpoint("seal.begin")
             self._healed_at[job] = now

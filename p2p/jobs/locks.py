@@ -355,7 +355,7 @@ class JobLocks(JobPart):
             elif plan is not None:
                 view = self._context.view
                 voters = self._context.absent_voters()
-                members = next_members(job, group, plan.replicas, view, voters, plan.level)
+                members = next_members(job, group, plan.replicas, view, voters)
                 if members is not None:
                     managed.healed_at = now
                     self._registers.seal(group.key, members, now)

@@ -121,7 +121,6 @@ class RunBatch(Struct, frozen=True, array_like=True, tag=2):
         values: The calls read these ring files as side files. The channel keeps each copy by its name.
         generation: If the carrier has a shared folder, that must have reached this generation first.
         is_urgent: The batch begins even if no slot is free, since the running batches may wait for it.
-        wants_figures: Clients set it, since a peer of 0.12.0 otherwise sends no `BatchSampled`.
     """
 
     batch: UInt
@@ -134,7 +133,6 @@ class RunBatch(Struct, frozen=True, array_like=True, tag=2):
     exit_timeout_s: Finite = 0.0
     is_urgent: bool = False
     worker_number: UInt = 0
-    wants_figures: bool = False
 
 
 class RecallBatch(Struct, frozen=True, array_like=True, tag=3):

@@ -18,7 +18,7 @@ ForgetAbsent   AbsentForgotten: the voters that no longer count            peer
 
 A peer answers questions about names only when it knows that it is not behind (`p2p.files.confirming`). Their
 field `patience_s` says how long it may hold a question; then it answers BUSY with `is_behind` (ask again) or
-QUORUM. With 0, as from clients of 0.2, a read that cannot be answered gets `Refused`.
+QUORUM.
 
 A question with `is_raw` is about entries as they are stored, not about the files that users see: an output is
 one entry, hidden names count, and `AskFile` also returns a removal (`p2p.files.outputs`).
@@ -59,6 +59,7 @@ __all__ = [
     "BLOB_BLOCKS_AT_A_TIME",
     "FILES_AT_A_TIME",
     "FILE_QUESTION_KINDS",
+    "LONGEST_PATIENCE_S",
     "TARGET_LISTS_AT_A_TIME",
     "AbandonPut",
     "AbsentForgotten",
@@ -96,6 +97,7 @@ __all__ = [
 TARGET_LISTS_AT_A_TIME = 1_000
 FILES_AT_A_TIME = 1_000
 BLOB_BLOCKS_AT_A_TIME = 1_000
+LONGEST_PATIENCE_S = 12.0
 MAX_HEADER_BYTES = 8_192  # a pack's header lists its files
 
 
@@ -142,7 +144,7 @@ class BeginPut(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     name: FileName
     replaces: bool
-    patience_s: Finite = 0.0
+    patience_s: Finite = LONGEST_PATIENCE_S
 
 
 class PutBegun(Struct, frozen=True, kw_only=True, array_like=True):
@@ -209,8 +211,8 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
 class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     """Acknowledges the bytes received. `copies` is the number of copies once complete, otherwise 0.
 
-    `reason` is "" or why the block is not taken; `code` says the same. `decompresses`: this peer reads
-    `PutBlock.compressed`. `sent_at_s` is by the peer's clock (`p2p.transfers.pace`).
+    `reason` is "" or why the block is not taken; `code` says the same. `sent_at_s` is by the peer's clock
+    (`p2p.transfers.pace`).
     """
 
     number: UInt
@@ -219,7 +221,7 @@ class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     copies: UInt = 0
     reason: LongText = ""
     code: FileReason = FileReason.NONE
-    decompresses: bool = False
+    unused: bool = False  # an earlier client must read this answer to get as far as its refusal
     sent_at_s: Finite | None = None
 
 
@@ -233,7 +235,7 @@ class NameFile(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     entry: Entry
     replaces: bool
-    patience_s: Finite = 0.0
+    patience_s: Finite = LONGEST_PATIENCE_S
     is_raw: bool = False
 
 
@@ -261,7 +263,7 @@ class AskFiles(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     prefix: FileName
     after: FileName
-    patience_s: Finite = 0.0
+    patience_s: Finite = LONGEST_PATIENCE_S
     may_be_stale: bool = False
     is_raw: bool = False
 
@@ -292,7 +294,7 @@ class AskFile(Struct, frozen=True, kw_only=True, array_like=True):
 
     number: UInt
     name: FileName
-    patience_s: Finite = 0.0
+    patience_s: Finite = LONGEST_PATIENCE_S
     is_raw: bool = False
 
 
@@ -317,7 +319,7 @@ class AskMany(Struct, frozen=True, kw_only=True, array_like=True):
 
     number: UInt
     names: Annotated[tuple[FileName, ...], Meta(min_length=1, max_length=MAX_PACKED_FILES)]
-    patience_s: Finite = 0.0
+    patience_s: Finite = LONGEST_PATIENCE_S
     is_raw: bool = False
     is_for_put: bool = False
 
@@ -357,7 +359,7 @@ class NameMany(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     entries: Annotated[tuple[Entry, ...], Meta(min_length=1, max_length=MAX_PACKED_FILES)]
     replaces: bool
-    patience_s: Finite = 0.0
+    patience_s: Finite = LONGEST_PATIENCE_S
     is_raw: bool = False
 
     @property

@@ -270,12 +270,11 @@ class Upload(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Uploaded(Struct, frozen=True, kw_only=True, array_like=True):
-    """Acknowledges the bytes received; the next chunk starts there. `decompresses`: it may be compressed."""
+    """Acknowledges the bytes received; the next chunk starts there."""
 
     number: UInt
     upload: Hex
     received: UInt
-    decompresses: bool = False
 
 
 class Submit(Struct, frozen=True, kw_only=True, array_like=True):

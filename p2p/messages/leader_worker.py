@@ -10,14 +10,13 @@ from mapreduce.engines.protocol import lock_protocol
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.record import JobRecord, RecordHead
 from membership.bounds import MAX_PAGED_BYTES
-from membership.features import PAGES_LEVEL
 from p2p.messages.paged_records import PagedRecord, WinnerPages, is_large, paged, whole
 from p2p.messages.stored import Stored, format_of
 from p2p.messages.wire import among_peers
 
 __all__ = ["JOB_KINDS", "MAX_RECORD_BYTES", "pack_record", "unpack_head", "unpack_record"]
 
-MAX_RECORD_BYTES = 512 << 10  # without pages; release 0.9.0 reads no more
+MAX_RECORD_BYTES = 512 << 10  # without pages
 RECORD_FORMAT = 1
 PAGED_FORMAT = 2
 
@@ -52,16 +51,13 @@ _PAGED = Stored(PagedRecord, "a job's record", PAGED_FORMAT, MAX_PAGED_BYTES)
 _HEADS = Stored(RecordHead, "a job's record", PAGED_FORMAT, MAX_PAGED_BYTES)
 
 
-def pack_record(record: JobRecord, level: int | None = None, pages: WinnerPages | None = None) -> bytes:
+def pack_record(record: JobRecord, pages: WinnerPages | None = None) -> bytes:
     """Encode a record: the payload of the job's register.
 
     Args:
-        level: The level of the job's plan. If it is not given, only a record that needs pages gets them.
         pages: It saves work if many versions of a record are encoded or decoded.
     """
-    if level is not None and level < PAGES_LEVEL:
-        return _RECORDS.pack(record)  # the register refuses it if it is too long
-    if level is None or not is_large(record):
+    if not is_large(record):
         data = _RECORDS.pack(record)
         if len(data) <= MAX_RECORD_BYTES:
             return data

@@ -27,9 +27,6 @@ Why this is safe
    majority has all pages of a chosen record on disk, even if every peer reboots.
 4. *Pages last as long as their vote.* No other vote uses its file, so expiry and `rm` delete both. An ended
    job's record is stored whole, as a segment (`p2p.jobs.results.result_records`).
-5. *Release 0.9.0 needs no pages.* The jobs of its clients keep their format and limits. Its peers do not
-   become keepers of later jobs (`p2p.jobs.groups`). Its clients get every answer that fits into a frame as
-   before. It refuses to start on a vote with pages.
 
 Pure: no clock, socket, file or process.
 """

@@ -148,7 +148,6 @@ class OpenFolder(Struct, frozen=True, array_like=True, tag=1):
         patterns, same_path, project_name, aliases, home, readonly, holes: See `SharedPaths`.
         landmarks: For each location outside the project, they give the nearest folder that exists on the
             client.
-        wants_stock: Unused. It keeps its place, since earlier clients set it.
     """
 
     share: Hex
@@ -166,7 +165,6 @@ class OpenFolder(Struct, frozen=True, array_like=True, tag=1):
     landmarks: Most[Landmark] = ()
     readonly: Most[ReadonlyPath] = ()
     holes: Most[RelativePath] = ()
-    wants_stock: bool = False
 
 
 class AskRoom(Struct, frozen=True, array_like=True, tag=2):

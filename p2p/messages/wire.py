@@ -11,15 +11,16 @@ their fields, in order and without names; each field's type sets its limits (`me
 
 How messages change
 -------------------
-Peers and clients of neighbouring releases work together, so a message may only change in these ways:
+A ring runs one release (`membership.features`). But gossip, `members`, `jobs`, `cancel` and `down` work
+across releases, and so does all that a client sends before it is refused. Such a message may only change in
+these ways:
 
 - A new field goes last and has a default.  A release that does not know it ignores it; one that expects it
   from an earlier release takes the default.  Fields never move, disappear or change their meaning.
 - A new message gets a new tag.  A receiver that does not know a tag counts the message (`unknown_message`),
   drops it, and tells a sender that waits for an answer.  Tags are never used again.
 - A new member of an enum is unknown to earlier releases: they refuse that one message, unless the enum has a
-  fallback (`_missing_`).  Where the message matters, send it only for a job of this release's level
-  (`membership.features`).
+  fallback (`_missing_`).
 - The members of a union are structs with an explicit `tag`, which is never used again either.
 - A limit may grow, and never shrinks.
 

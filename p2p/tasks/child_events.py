@@ -228,7 +228,7 @@ class ChildEvents:
         opened = self._files.get(run.job)
         if done.notices and opened is not None:
             done.notices = list(map(opened.as_users, done.notices))
-        output = self._outputs.take(run.task, done, took_s, opened.plan.level if opened else 0)
+        output = self._outputs.take(run.task, done, took_s)
         self.events.append(TaskFinished(run.job, run.task.attempt, output))
 
     def failed(self, run: Run, error: TaskError) -> None:

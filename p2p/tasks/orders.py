@@ -17,7 +17,6 @@ from __future__ import annotations
 import os
 import pickle
 from collections.abc import Sequence
-from dataclasses import replace
 from typing import Any
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
@@ -45,7 +44,6 @@ from mapreduce.tasks.orders import (
     StepSetup,
     TaskStaging,
 )
-from membership.features import DIVISION_LEVEL, ENTRY_DIGESTS_LEVEL, KEY_RANGES_LEVEL, SAVING_LEVEL
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.pieces import pieces_here, pieces_of_blocks
@@ -152,6 +150,8 @@ class TaskOrders:
         work_dir = self._files.work_directory(setup.job, setup.stage)
         has_chosen_partitions = bool(opened.plan.steps[setup.step].partitions)
         is_result = setup.step == opened.plan.last_step and bool(setup.out_format)
+        plan = opened.plan
+        timeout_s = plan.steps[setup.step].task_timeout_s or plan.task_timeout_s
         step = StepSetup(
             step=setup.step_name,
             partitions=setup.partitions,
@@ -169,18 +169,14 @@ class TaskOrders:
             staging=self._staging(setup.job, opened.plan) if is_result else None,
             map_tasks=len(opened.plan.steps[setup.step].splits),
             may_lack_partitions=not has_chosen_partitions and setup.partitions < ENOUGH_PARTITIONS,
-            compresses_runs=opened.plan.level >= ENTRY_DIGESTS_LEVEL,
-            sorts_large_runs=opened.plan.level < KEY_RANGES_LEVEL,
-            digests_runs=opened.plan.level >= ENTRY_DIGESTS_LEVEL,
-            may_divide=opened.plan.level >= DIVISION_LEVEL and not opened.plan.share,
+            compresses_runs=True,
+            digests_runs=True,
+            may_divide=not opened.plan.share,
             has_other_machines=True,
             peer=self._me,
+            max_attempts=plan.steps[setup.step].max_attempts or plan.max_attempts,
+            task_timeout_s=timeout_s,
         )
-        plan = opened.plan
-        timeout_s = plan.steps[setup.step].task_timeout_s or plan.task_timeout_s
-        if plan.level >= SAVING_LEVEL:
-            max_attempts = plan.steps[setup.step].max_attempts or plan.max_attempts
-            step = replace(step, max_attempts=max_attempts, task_timeout_s=timeout_s)
         load = Load(opened.code, pickle.dumps(step), work_dir, timeout_s, plan.fresh, setup.partitions)
         self._loads[setup.job, setup.stage] = (setup, load)
         return load

@@ -33,7 +33,6 @@ from mapreduce.packing.specs.spec import PackedColumn
 from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.orders import TaskDone, TaskSaved
-from membership.features import ENTRY_DIGESTS_LEVEL
 from p2p.storage.entries import WHOLE, Entries, Entry
 from p2p.storage.segments import HEAD_BYTES, EntrySource, OwnFile
 from p2p.storage.store import Store
@@ -76,12 +75,11 @@ class TaskOutputs:
         self._outputs: dict[str, dict[int, _Output]] = {}
         self._save_ordinals = count()
 
-    def take(self, effect: RunTask, done: TaskDone, took_s: float, level: int = 0) -> TaskOutput:
+    def take(self, effect: RunTask, done: TaskDone, took_s: float) -> TaskOutput:
         """Take note of what an attempt has written; return what its leader is told of it.
 
         Args:
             done: It is the child's report.
-            level: It is the level of the job's plan.
         """
         setup = effect.setup
         is_part = setup.kind is StageKind.REDUCE or setup.map_only or done.tape is not None
@@ -93,7 +91,7 @@ class TaskOutputs:
                 # A table without rows still has a block with its columns, which the next step reads.
                 is_empty = not (done.bytes_out if setup.out_format else done.records_out or done.cuts)
             if done.path:
-                self._keep(effect, done, level, is_part=is_part)
+                self._keep(effect, done, is_part=is_part)
             elif done.staged:  # the ring has nothing to hold
                 is_empty = True
         sample = thinned(PackedColumn(form=done.sample[0], data=done.sample[1]))
@@ -137,7 +135,7 @@ class TaskOutputs:
         result = AttemptResult(size_bytes=saved.bytes_out, tape=TapeRows(*saved.tape))
         return number, TaskOutput(result=result)
 
-    def _keep(self, effect: RunTask, done: TaskDone, level: int, *, is_part: bool) -> None:
+    def _keep(self, effect: RunTask, done: TaskDone, *, is_part: bool) -> None:
         is_own = not done.path.endswith(".runs")
         own = OwnFile(size_bytes=done.bytes_out, digest=done.digest) if is_own else None
         entries: Entries | Entry
@@ -148,7 +146,7 @@ class TaskOutputs:
                 partition=WHOLE,
                 offset=HEAD_BYTES if is_own else done.offset,
                 length=done.bytes_out,
-                digest=done.digest if level >= ENTRY_DIGESTS_LEVEL else b"",
+                digest=done.digest,
             )
         else:
             columns = RunTable.of(done.ranges).columns

@@ -42,12 +42,12 @@ class DividingSwarm(FakeSwarm):
 
     def tape_holders(self, tape: Tape) -> list[int]:
         place = JOB, tape_stage(self.slow_stage), 0, tape.attempt, 0
-        return [int(name[1:]) for name, one in self.peers.items() if one.is_up and self._has(one, *place)]
+        return [int(name[1:]) for name, one in self.peers.items() if one.is_up and self.holds(one, *place)]
 
-    def _has(self, peer: Peer, job: str, stage: int, task: int, attempt: int, partition: int) -> bool:
+    def holds(self, peer: Peer, job: str, stage: int, task: int, attempt: int, partition: int) -> bool:
         if stage == tape_stage(self.slow_stage):  # a real store also finds it by its attempt
             return any((key[1], key[3]) == (stage, attempt) for key in peer.stored)
-        return super()._has(peer, job, stage, task, attempt, partition)
+        return super().holds(peer, job, stage, task, attempt, partition)
 
     def _is_slow(self, order: e.RunTask) -> bool:
         return (order.setup.job, order.setup.stage) == (JOB, self.slow_stage)

@@ -30,9 +30,10 @@ from mapreduce.engines.ring.replicas.placement import FAILING
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.fragments import Restart
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
+from membership.features import LEVEL
 from membership.view import Member, NodeId, Status, View
 from p2p.messages.leader_worker import JOB_KINDS, pack_record, unpack_record
-from p2p.messages.wire import Envelope, WireFormat
+from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat
 from p2p.storage.disk import REFUSALS
 
 TO_WORKER = frozenset(get_args(m.ToWorker))
@@ -50,7 +51,7 @@ def plan(tasks: int = 8, partitions: int = 2, **options: Any) -> JobPlan:
     return JobPlan(
         name="job",
         steps=(step("main", tasks, partitions=partitions),),
-        **{"split_bytes": 100, "python": "3.11", **options},
+        **{"split_bytes": 100, "python": "3.11", "level": LEVEL, **options},
     )
 
 
@@ -109,6 +110,7 @@ class FakeSwarm:
         self.proposals = 0
         self.quorum = True
         self.record_bytes_max = inf  # what makes a record larger is refused
+        self.message_bytes_max = MAX_CONTROL_BYTES  # a longer one would need pages
         self.events: list[str] = []
         self.announced: list[object] = []
         self.effects: list[tuple[NodeId, object]] = []
@@ -344,9 +346,10 @@ class FakeSwarm:
     def _send(self, sender: NodeId, to: NodeId, message: Any) -> None:
         self.sent[type(message).__name__] += sender != to
         frame = self._wire.encode(
-            Envelope(cluster="c", ring_digest=b"", sender=sender, incarnation=1, message=message)
+            Envelope(cluster="c", ring_digest=b"", sender=sender, incarnation=1, message=message),
+            self.message_bytes_max,
         )
-        said = self._wire.decode(frame).message
+        said = self._wire.decode(frame, self.message_bytes_max).message
 
         def deliver() -> None:
             peer = self.peers.get(to)
@@ -394,7 +397,7 @@ class FakeSwarm:
             for task, attempt in enumerate(order.reads)
             if attempt
             and order.piece is None
-            and not self._has(peer, job, order.read_stage, task, attempt, order.task)
+            and not self.holds(peer, job, order.read_stage, task, attempt, order.task)
         ]
         if lacking:
             gone = Failure(kind=INPUT_GONE, message=f"{len(lacking)} runs are not here")
@@ -408,7 +411,7 @@ class FakeSwarm:
             took = changed(outcome, took_s=self.duration(order, peer.id))
             self._perform(peer.id, worker.on_task_done(job, order.attempt, took, self.now))
 
-    def _has(self, peer: Peer, job: str, stage: int, task: int, attempt: int, partition: int) -> bool:
+    def holds(self, peer: Peer, job: str, stage: int, task: int, attempt: int, partition: int) -> bool:
         held = peer.stored.get((job, stage, task, attempt), set())
         return any(not covered or partition in covered for covered in held)
 
@@ -424,7 +427,7 @@ class FakeSwarm:
                 return
             group = push.group
             if push.is_repair and not all(
-                self._has(peer, push.job, group.stage, task, attempt, partition)
+                self.holds(peer, push.job, group.stage, task, attempt, partition)
                 for task, attempt in zip(group.tasks, group.attempts, strict=True)
                 for partition in group.partitions or (0,)
             ):

@@ -14,7 +14,7 @@ from mapreduce.engines.protocol.record import Failure, TapeRows
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.worker.saves import save_number
 from mapreduce.fragments import FailedCall
-from membership.features import SAVING_LEVEL, said_of_us
+from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm
 from tests.mapreduce.fake_swarm import Peer, changed, output_of, plan, plan_with, step
@@ -51,15 +51,9 @@ class SavingSwarm(DividingSwarm):
         for number in range(peers):
             self.change(number, meta=said_of_us())
 
-    def start(
-        self, tasks: int, *, level: int = SAVING_LEVEL, backups: bool = False, max_attempts: int = 3
-    ) -> SavingSwarm:
-        self.submit(
-            plan_with(
-                plan(level=level, max_attempts=max_attempts),
-                step("main", tasks, partitions=1, backups=backups),
-            )
-        )
+    def start(self, tasks: int, *, backups: bool = False, max_attempts: int = 3) -> SavingSwarm:
+        main = step("main", tasks, partitions=1, backups=backups)
+        self.submit(plan_with(plan(max_attempts=max_attempts), main))
         return self
 
     @property

@@ -72,13 +72,12 @@ class CommitTasks(Struct, frozen=True, kw_only=True):
     """Write winners.
 
     `attempts`, `failed_attempts`, `speculated` and `peers_lost` are what the leader counted since its last
-    successful proposal. With `may_have_pages`, the record has more room.
+    successful proposal.
     """
 
     stage: int
     commits: tuple[Commit, ...]
     is_result: bool = False
-    may_have_pages: bool = False
     attempts: int = 0
     failed_attempts: int = 0
     speculated: int = 0

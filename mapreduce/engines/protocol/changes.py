@@ -118,7 +118,6 @@ MAX_ROUTINE_EVENTS = 192
 MAX_LOG_CHARS = 96 << 10
 
 USES_BYTES = 32 << 20
-UNPAGED_USES_BYTES = 320 << 10
 WINNER_BYTES = 24
 
 
@@ -245,7 +244,7 @@ def _commit(record: JobRecord, change: CommitTasks) -> JobRecord:
     nodes, index_of = _named(record.nodes, (node for one in winning for node in (one.worker, *one.places)))
     stage = _with_winners(stage, winning, index_of)
     stage = _without_spent_tapes(stage)
-    stage = _with_uses(stage, winning, index_of, record, may_have_pages=change.may_have_pages)
+    stage = _with_uses(stage, winning, index_of, record)
     stage = _with_tallies(stage, uncounted)
     lines = ((commit.task, commit.result.left_out) for commit in uncounted)
     return replace(
@@ -289,20 +288,14 @@ def _without_spent_tapes(stage: StageRecord) -> StageRecord:
 
 
 def _with_uses(
-    stage: StageRecord,
-    commits: Sequence[Commit],
-    index_of: Mapping[NodeId, int],
-    record: JobRecord,
-    *,
-    may_have_pages: bool,
+    stage: StageRecord, commits: Sequence[Commit], index_of: Mapping[NodeId, int], record: JobRecord
 ) -> StageRecord:
     """Add what the tasks have used on their peers, which decides whether a later job may reuse them."""
     if not stage.uses and all(commit.result.uses is None for commit in commits):
         return stage
     by_task = {commit.task: (index_of[commit.worker], commit.result.uses) for commit in commits}
     uses = stage.uses or StageUses(by_task=(None,) * stage.tasks)
-    room_bytes = _room_for_uses(record, USES_BYTES if may_have_pages else UNPAGED_USES_BYTES)
-    return replace(stage, uses=uses.added(by_task, room_bytes))
+    return replace(stage, uses=uses.added(by_task, _room_for_uses(record)))
 
 
 def _with_tallies(stage: StageRecord, commits: Sequence[Commit]) -> StageRecord:
@@ -322,9 +315,9 @@ def _notices_after(record: JobRecord, commits: Sequence[Commit]) -> tuple[str, .
     return notices.merged(record.notices, *added) if added else record.notices
 
 
-def _room_for_uses(record: JobRecord, most_bytes: int) -> int:
-    """Uses get what winners leave of `most_bytes`, so that they make no record too large."""
-    return most_bytes - sum(
+def _room_for_uses(record: JobRecord) -> int:
+    """Uses get what winners leave of `USES_BYTES`, so that they make no record too large."""
+    return USES_BYTES - sum(
         WINNER_BYTES * one.tasks + (one.uses.size_bytes if one.uses else 0) for one in record.stages
     )
 

@@ -74,7 +74,6 @@ class FailedCalls:
     """The failed calls of the stage that has this `pool`, and may skip `skip_limit` rows.
 
     Args:
-        needs_witness: Without it, as in jobs of release 0.12, a row is skipped once it has no try left.
         has_unseen_tasks: Some have finished under another leader, so any machine may have a good row.
     """
 
@@ -84,13 +83,11 @@ class FailedCalls:
         max_attempts: int,
         skip_limit: int = 0,
         *,
-        needs_witness: bool = True,
         has_unseen_tasks: bool = False,
     ) -> None:
         self._pool = pool
         self._max_attempts = max_attempts
         self._skip_limit = skip_limit
-        self._needs_witness = needs_witness and skip_limit > 0
         self._rows: dict[tuple[int, int], _Row] = {}  # by task and row
         self._numbers: dict[int, list[int]] = {}  # of each task's failed rows, in order
         self._good_bounds: dict[int, list[int]] = {}  # of each task's ranges of rows that have succeeded
@@ -185,8 +182,6 @@ class FailedCalls:
 
     def _goes_on(self, task: int, row: _Row, able: Set[str]) -> bool:
         """Follow the module's table for a row that could be skipped."""
-        if not self._needs_witness:
-            return self._skip(task, row)
         if self._has_succeeded(task, row):
             row.why_not_skipped = HAS_SUCCEEDED
             return False
@@ -248,13 +243,13 @@ class FailedCalls:
         tries = self._max_attempts if row.is_skipped else min(row.call.tries, last)
         call = FailedCall(row.call.row, tries, row.call.is_resumable, row.is_skipped, row.call.reason)
         call = call._replace(function=row.call.function)
-        needs_witness = self._needs_witness and row.call.trial != Trial.RAISED
+        needs_witness = self._skip_limit > 0 and row.call.trial != Trial.RAISED
         if tries != last or not needs_witness or self._has_succeeded(task, row):
             return call
         return row.trials.told(node, call)
 
     def _note_good(self, task: int, start: int, stop: int) -> None:
-        if start >= stop or not self._needs_witness:
+        if start >= stop or not self._skip_limit:
             return
         bounds = self._good_bounds.setdefault(task, [])
         left, right = bisect_left(bounds, start), bisect_right(bounds, stop)

@@ -7,17 +7,8 @@ from __future__ import annotations
 
 from mapreduce.packing.specs.spec import MAX_COLUMN_BYTES, PackedColumn
 from mapreduce.records.values.columns import pack_column, unpack_column
-from membership.features import PAGES_LEVEL
 
-__all__ = ["fitting_borders", "thinned"]
-
-# The job of an earlier release's client has no pages, so its record must fit into a frame.
-UNPAGED_BORDER_BYTES = 128 << 10
-
-
-def fitting_borders(keys: PackedColumn, level: int) -> PackedColumn:
-    """Return the borders that the record of a job of this level can hold."""
-    return thinned(keys, MAX_COLUMN_BYTES if level >= PAGES_LEVEL else UNPAGED_BORDER_BYTES)
+__all__ = ["thinned"]
 
 
 def thinned(keys: PackedColumn, most_bytes: int = MAX_COLUMN_BYTES) -> PackedColumn:

@@ -252,8 +252,7 @@ class Grant(Struct, frozen=True, kw_only=True, array_like=True):
 
     With `is_isolated` the job is suspected of killing peers. The worker then does not run it beside another
     such job, and reports each attempt that it starts at once (`mapreduce.engines.ring.leader.peer_deaths`).
-    `backlog` is how many tasks still wait for each worker. `version` is that of the leader's latest `Offer`;
-    leaders of release 0.10.0 send none.
+    `backlog` is how many tasks still wait for each worker. `version` is that of the leader's latest `Offer`.
     """
 
     job: JobId

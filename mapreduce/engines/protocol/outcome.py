@@ -9,7 +9,7 @@ from enum import StrEnum
 
 from msgspec import Struct
 
-from mapreduce.errors import Cause, read_cause
+from mapreduce.errors import Cause
 from mapreduce.packing.specs.bounds import Index, LongText, Measures, Stage
 from membership.bounds import Finite, Many, MaybeNode, Text, UInt
 from membership.view import NodeId
@@ -85,7 +85,7 @@ class Failure(Struct, frozen=True, kw_only=True, array_like=True):
     @property
     def cause(self) -> Cause:
         """Why it happened, where that matters beyond its kind."""
-        return read_cause(self.stated_cause, self.message)
+        return Cause.OTHER if self.stated_cause is Cause.UNSTATED else self.stated_cause
 
 
 class LeftOut(Struct, frozen=True, kw_only=True, array_like=True):

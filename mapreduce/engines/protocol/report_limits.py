@@ -16,7 +16,6 @@ from mapreduce.engines.protocol.messages import AttemptResult, Done
 from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.packing.specs.spec import MAX_TASKS
 from mapreduce.plan import GROWN_TASKS
-from membership.features import PAGES_LEVEL
 
 __all__ = [
     "MAX_DONE_IN_MESSAGE",
@@ -30,9 +29,7 @@ __all__ = [
 
 MAX_MESSAGE_CHARS = 16 << 10
 MAX_DETAILS_CHARS = 64 << 10
-# Both are well below the frame limit (`p2p.messages.wire`): for one attempt's result in a job without pages,
-# and for a message with several.
-MAX_RESULT_BYTES = 768 << 10
+# For a message with several results. It is well below the frame limit (`p2p.messages.wire`).
 MAX_REPORT_BYTES = 256 << 10
 MAX_DONE_IN_MESSAGE = 512
 # The encoded size of a result's fixed fields, and of an integer.
@@ -67,8 +64,8 @@ def reportable_cuts(cuts: Sequence[int]) -> tuple[int, ...]:
     return (*cuts[: -1 : -(-len(cuts) // GROWN_TASKS)], cuts[-1])
 
 
-def exceeded_limit(result: AttemptResult, level: int) -> str:
-    """Describe the limit that an attempt's result exceeds in a job of this level; "" if there is none."""
+def exceeded_limit(result: AttemptResult) -> str:
+    """Describe the limit that an attempt's result exceeds; "" if there is none."""
     if len(result.counters) > MAX_COUNTERS:
         return f"it uses {len(result.counters):,} counters; the limit is {MAX_COUNTERS:,}"
     if not all(can_name_a_counter(name) for name in result.counters):
@@ -77,12 +74,6 @@ def exceeded_limit(result: AttemptResult, level: int) -> str:
         return (
             f"its part would be cut into {len(result.cuts) - 1:,} splits, at most {MAX_TASKS - 1:,} are "
             "possible: choose larger splits (--split-size)"
-        )
-    result_bytes = _weight(result)
-    if result_bytes > MAX_RESULT_BYTES and level < PAGES_LEVEL:
-        return (
-            f"its report (counters, sampled keys) takes {result_bytes:,} bytes, at most "
-            f"{MAX_RESULT_BYTES:,} are possible"
         )
     return ""
 

@@ -39,7 +39,6 @@ from mapreduce.plan import (
     weight_counter,
 )
 from mapreduce.records.inputs.sample_plan import quotas_of_pieces
-from membership.features import FORESEEING_LEVEL, JOINING_LEVEL
 
 __all__ = ["Stage", "StageGraph", "TaskInput", "dropped_stages", "tape_stage"]
 
@@ -114,10 +113,8 @@ class StageGraph:
     def _fitting(self, record: JobRecord, step: int, pieces: list[Piece]) -> list[Piece]:
         """Join pieces that are too many for this step or a later one, as when a compressed input expands."""
         fitting = pieces
-        if len(pieces) > MAX_TASKS and self.plan.level >= JOINING_LEVEL:
+        if len(pieces) > MAX_TASKS:
             fitting = _joined(pieces, GROWN_TASKS)
-        if self.plan.level < FORESEEING_LEVEL:
-            return fitting
         if self.plan.reuse is not None and self.plan.steps[step].map_only:
             return fitting  # a job with other readers may reuse these parts by their numbers
         steps = self.plan.steps

@@ -217,7 +217,7 @@ class Attempt(AttemptDivision):
             # A failure of the job's own partitioner must not be blamed on the record that was read last.
             early_pairs=EARLY_PAIRS if self._step.partitioner is None else None,
             # A kept step is keyed by its runs.
-            sorts_large_runs=self._setup.sorts_large_runs or self._step.keep is not None,
+            sorts_large_runs=self._step.keep is not None,
             holds_rows=splitter.hashes == "rows",
         )
         for pairs in self._streams(order.split):

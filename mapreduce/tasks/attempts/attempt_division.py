@@ -32,7 +32,7 @@ from mapreduce.tasks.division.input_stamps import Stamp, is_unchanged, stamp_of
 from mapreduce.tasks.division.more_tasks import REPARTITION, more_map_tasks, more_reduce_tasks
 from mapreduce.tasks.division.rest_requests import request_path
 from mapreduce.tasks.division.saving import save_interval_s
-from mapreduce.tasks.division.tape_files import FORMAT, Summary, TapeReader, TapeWriter
+from mapreduce.tasks.division.tape_files import Summary, TapeReader, TapeWriter
 from mapreduce.tasks.division.taped_run import RunSetup, TapedRun
 from mapreduce.tasks.division.task_functions import (
     RowFunction,
@@ -120,13 +120,10 @@ class AttemptDivision(AttemptCalls):
 
     def _run_fragment(self, fragment: Fragment, source: Split) -> None:
         from mapreduce.packing.specs import given_records
-        from mapreduce.tasks.division.fragment_run import FragmentRun, last_tape
+        from mapreduce.tasks.division.fragment_run import FragmentRun
 
         function = self._function()
-        if not isinstance(function, TaskFunction):  # an earlier release has divided it
-            self._new_tape()
-            self._done.tape, self._summary = last_tape(fragment.start, function)
-            return
+        assert isinstance(function, TaskFunction)
         context._report_skipped = None  # the task's last attempt lists these records
         reader = self._mapping_step.reader if isinstance(self._order, MapOrder) else None
         self._fragment = run = FragmentRun(
@@ -376,8 +373,7 @@ class AttemptDivision(AttemptCalls):
         )
 
     def _new_tape(self) -> TapeWriter:
-        version = FORMAT if self._setup.max_attempts else 1
-        self._tape = TapeWriter(f"{self._files.prefix}.tape", self._setup.head_bytes, version)
+        self._tape = TapeWriter(f"{self._files.prefix}.tape", self._setup.head_bytes)
         return self._tape
 
     def _run_setup(self, function: TaskFunction) -> RunSetup:

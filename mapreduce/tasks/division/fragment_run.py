@@ -29,12 +29,12 @@ from mapreduce.tasks.division.whole_reasons import undeclared
 if TYPE_CHECKING:
     from mapreduce.tasks.calls.witnesses import RowTrial
 
-__all__ = ["FragmentRun", "last_tape"]
+__all__ = ["FragmentRun"]
 
 CHECK_COST_S = 2e-5
 
 
-def last_tape(row: int, why_whole: str) -> tuple[TapeExtent, Summary]:
+def _last_tape(row: int, why_whole: str) -> tuple[TapeExtent, Summary]:
     """Describe the empty tape that leaves this row and all later ones to their task."""
     return TapeExtent(row, row, is_last=True), Summary(row, row, None, {}, [], [], why_whole)
 
@@ -90,7 +90,7 @@ class FragmentRun(TapedRun):
             why_whole = undeclared(problem)
         if why_whole := why_whole or self._why_unusable():
             self._tape.discard()
-            return last_tape(self._saves.last.row, why_whole)
+            return _last_tape(self._saves.last.row, why_whole)
         self.taping.pace.measure(self.taping.number)
         begin, end = self._saves.first, self._point()
         row_cost_s = 0.0 if self._forcing else self.taping.cost_s / (end.row - begin.row)

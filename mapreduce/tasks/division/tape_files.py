@@ -1,8 +1,7 @@
 """The file of a tape: blocks of results, blocks of rows, a `Summary`, and the summary's offset.
 
 A block is its length, a checksum, and a pickle. User code may change a result that it has yielded, so a
-small, plain one is copied at once, and any other becomes a pickle of its own. Rows share their pickles. In
-format 1, which the jobs of release 0.11 use, each value has its own, and the summary ends with `state`.
+small, plain one is copied at once, and any other becomes a pickle of its own. Rows share their pickles.
 
 Shell: writes and reads files, and opens the pickles of its own job.
 """
@@ -25,13 +24,12 @@ from mapreduce.records.shuffle.run_format import DamagedRun, UnknownRun
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.attempts.column_watch import SeenColumns
 from mapreduce.tasks.division.input_stamps import Stamp
-from mapreduce.tasks.division.tape_values import check_opens, opened, pickle_of_row, pickle_of_rows
+from mapreduce.tasks.division.tape_values import check_opens, opened, pickle_of_rows
 from mapreduce.tasks.task_files import OutputFile, stay_one
 
 __all__ = ["Entry", "StoredRow", "Summary", "TapeReader", "TapeWriter"]
 
 FORMAT = 2
-FIELDS_OF_FORMAT_1 = 10
 DISK_FRACTION = 1 / 16  # of the free space, for the results of one attempt
 BLOCK_BYTES = 256 << 10
 ENTRY_BYTES = 64  # beside its pickle; an estimate until its block is written
@@ -86,21 +84,18 @@ class TapeWriter:
     """Writes a tape. It makes its file only when a block is full, which a quick task never reaches.
 
     Attributes:
-        holds_values: Its format lets small results share a pickle.
         path: Its file is made there.
         size_bytes: It includes an estimate for what is not written yet.
     """
 
-    def __init__(self, path: str, head_bytes: int, version: int = FORMAT) -> None:
-        self.holds_values = version > 1
-        self._version = version  # It is the tape's format.
+    def __init__(self, path: str, head_bytes: int) -> None:
         self._checked_blocks = 0  # So many blocks of entries are final.
         self.path = path
         self.size_bytes = 0
         self._head_bytes = head_bytes  # The file begins with this much room for the engine's header.
         self._file: OutputFile | None = None  # It is None before the first block, and after the end.
         self._entries: list[Entry] = []  # These are not written yet.
-        self._rows: list[tuple[int, str, str | Sequence[str], bytes]] = []  # Nor are these.
+        self._rows: list[tuple[int, str, Sequence[str], bytes]] = []  # Nor are these.
         self._flush_at_bytes = BLOCK_BYTES  # The next block is written at this size.
         self._entry_offsets: list[int] = []  # The blocks of entries begin there.
         # Each block of rows has its first row's number and its offset.
@@ -121,13 +116,9 @@ class TapeWriter:
 
     def add_rows(self, first: int, input_path: str, places: Sequence[str], rows: Sequence[Any]) -> None:
         """Append rows that the function has not taken, or raise `BadValue`."""
-        if self._version == 1:
-            pickles = list(map(pickle_of_row, rows))
-            self._rows += zip(count(first), repeat(input_path), places, pickles)
-        else:
-            pickles = [pickle_of_rows(rows)]
-            self._rows.append((first, input_path, places, pickles[0]))
-        self.size_bytes += sum(map(len, pickles)) + sum(map(len, places)) + ENTRY_BYTES
+        pickled = pickle_of_rows(rows)
+        self._rows.append((first, input_path, places, pickled))
+        self.size_bytes += len(pickled) + sum(map(len, places)) + ENTRY_BYTES
         if self.size_bytes >= self._flush_at_bytes:
             self._flush()
 
@@ -157,7 +148,7 @@ class TapeWriter:
     def sibling(self, number: int) -> TapeWriter:
         """Return a further, empty tape of the same attempt."""
         stem, suffix = os.path.splitext(self.path)
-        return TapeWriter(f"{stem}.{number}{suffix}", self._head_bytes, self._version)
+        return TapeWriter(f"{stem}.{number}{suffix}", self._head_bytes)
 
     def copy_entries(self, target: TapeWriter, first_block: int) -> None:
         """Append the written entries from this block on to another tape."""
@@ -167,10 +158,9 @@ class TapeWriter:
     def finish(self, summary: Summary) -> tuple[int, bytes]:
         """Close the tape; return its size and its digest."""
         self._flush()
-        fields = tuple(summary)[: FIELDS_OF_FORMAT_1 if self._version == 1 else None]
-        offset = self._write_block((fields, self._entry_offsets, self._row_offsets))
+        offset = self._write_block((tuple(summary), self._entry_offsets, self._row_offsets))
         assert self._file is not None
-        self._file.write(_END.pack(offset, self._version))
+        self._file.write(_END.pack(offset, FORMAT))
         size_bytes = self._file.tell() - self._head_bytes
         self._file.close()
         file, self._file = self._file, None
@@ -228,8 +218,8 @@ class TapeReader:
         with open(where.path, "rb") as file:
             file.seek(where.end - _END.size)
             offset, version = _END.unpack(file.read(_END.size).ljust(_END.size))
-        if version not in (1, FORMAT):
-            raise UnknownRun(f"{where.path} is no tape of format 1 or {FORMAT}")
+        if version != FORMAT:
+            raise UnknownRun(f"{where.path} is no tape of format {FORMAT}")
         # The offsets are those of `TapeWriter`.
         summary, self._entry_offsets, self._row_offsets = self._block(offset)
         self.summary = Summary(*summary)
@@ -246,10 +236,7 @@ class TapeReader:
             if number >= stop:
                 return
             for first, input_path, places, pickled in self._block(offset):
-                if isinstance(places, str):
-                    if start <= first < stop:
-                        yield first, input_path, places, opened(pickled)
-                elif start < first + len(places) and first < stop:
+                if start < first + len(places) and first < stop:
                     rows = zip(count(first), repeat(input_path), places, opened(pickled))
                     yield from islice(rows, max(0, start - first), stop - first)
 

@@ -316,7 +316,7 @@ class Taping:
             elif type(result) is Skipped:
                 self.skipped += 1
                 self.pace.check_at_s = 0.0
-            if self._tape.holds_values and (copy := small_copy(result)) is not None:
+            if (copy := small_copy(result)) is not None:
                 self._tape.add_entry(self.number, copy)
             else:
                 self._note_pickle(self._pickler.pickle_of(result), spare_s)

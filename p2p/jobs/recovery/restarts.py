@@ -180,8 +180,7 @@ class JobRestarts(JobPart):
             return
         plan = self._table.plan(job)
         replicas = plan.replicas if plan is not None else max(1, (left.keepers + 1) // 2)
-        level = plan.level if plan is not None else 0
-        members = first_group(job, replicas, self._context.view, here, self._context.absent_voters(), level)
+        members = first_group(job, replicas, self._context.view, here, self._context.absent_voters())
         first = self._first_record(job, left, generation, now)
         payload = self._table.packed(first)
         terminal = first.status.is_final

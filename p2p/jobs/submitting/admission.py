@@ -13,8 +13,9 @@ a member begins a job    if it is below its limit: `MAX_BEGUN_JOBS` for small jo
 at once                  if it is the first living member of the group, in ring order; the oldest first
 `PATIENCE_S` later       if it is the second, and so on: it has room where the first has none, or the first
                          cannot begin the job; the youngest first, so that the two do not meet
-even above the limit     if the job is to be cancelled: only a leader can record that; or if it carries
-                         direct calls, whose batches wait for slots instead
+even above the limit     if the job is to be cancelled: only a leader can record that; if it is of an
+                         earlier release, and so must fail; or if it carries direct calls, whose batches
+                         wait for slots instead
                          (`p2p.extensions.calls.peer.carriers`)
 =======================  =============================================================================
 
@@ -34,6 +35,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
+from mapreduce.engines.protocol.earlier_releases import is_of_earlier_release
 from mapreduce.engines.ring.replicas.placement import can_work
 from mapreduce.packing.specs.job_sizes import is_small
 from membership.view import NodeId
@@ -75,7 +77,7 @@ class _Waiting:
     group: tuple[NodeId, ...]
     since: float
     is_small: bool | None = None  # None: its spec has not come
-    is_carrier: bool = False
+    ignores_limit: bool = False
     is_fetching: bool = False
 
 
@@ -171,7 +173,7 @@ class JobAdmission(JobPart):
             replicas = plan.replicas if plan is not None else (len(waiting.group) + 1) // 2
             view = self._context.view
             voters = self._context.absent_voters()
-            members = next_members(job, group, replicas, view, voters, plan.level if plan else 0)
+            members = next_members(job, group, replicas, view, voters)
             if members is not None:
                 self._registers.seal(key, members, now)
                 self._sealed_at = now
@@ -223,7 +225,7 @@ class JobAdmission(JobPart):
         if not can_work(self._context.swim.me):
             return
         able = self._able()
-        self._begin_carriers(now, able)
+        self._begin_above_limit(now, able)
         for small in (True, False):
             room = MAX_BEGUN_JOBS - self._used(small=small)
             while room > 0 and (job := self._next(now, able, small=small)):
@@ -236,10 +238,10 @@ class JobAdmission(JobPart):
 
     # ---- inside --------------------------------------------------------------------------------------------
 
-    def _begin_carriers(self, now: float, able: frozenset[NodeId]) -> None:
+    def _begin_above_limit(self, now: float, able: frozenset[NodeId]) -> None:
         for job, waiting in list(self._waiting.items()):
             self._read_plan(job, waiting)
-            if waiting.is_carrier and now - waiting.since >= self._rank(waiting.group, able) * PATIENCE_S:
+            if waiting.ignores_limit and now - waiting.since >= self._rank(waiting.group, able) * PATIENCE_S:
                 self._begin(job, waiting, now)
 
     def _used(self, *, small: bool) -> int:
@@ -269,7 +271,7 @@ class JobAdmission(JobPart):
         plan = self._table.plan(job) if waiting.is_small is None else None
         if plan is not None:
             waiting.is_small = is_small(plan)
-            waiting.is_carrier = plan.is_carrier
+            waiting.ignores_limit = plan.is_carrier or is_of_earlier_release(plan)
 
     def _able(self) -> frozenset[NodeId]:
         """Return the members that could begin a job."""

@@ -50,7 +50,7 @@ class Uploads:
             if chunk.offset == len(upload.data) and fits:
                 upload.data += data
             received = len(upload.data)
-        return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received, decompresses=True)
+        return q.Uploaded(number=chunk.number, upload=chunk.upload, received=received)
 
     def _bytes_of(self, chunk: q.Upload) -> bytes:
         if chunk.same_as is None:

@@ -71,7 +71,6 @@ def test_an_edit_fails_the_job_if_parts_are_in_use(edited: str) -> None:
     ("message", "cause", "submissions"),
     [
         ("reworded", Cause.BLOCK_LOST, 2),
-        ("a: block 0 of 1 is on no running peer", Cause.UNSTATED, 2),
         ("cannot write 'what is on no running peer'", Cause.OTHER, 1),
     ],
 )

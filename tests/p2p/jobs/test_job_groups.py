@@ -11,6 +11,7 @@ from mapreduce.engines.protocol.record import JobStatus, born
 from mapreduce.engines.ring.replicas.placement import DRAINING
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
 from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
+from membership.features import LEVEL
 from membership.view import Member, NodeId, View
 from p2p.jobs.groups import first_group, next_members
 from p2p.jobs.locks import LOCK_KEY
@@ -23,7 +24,7 @@ from tests.p2p.memory_swarm import Asker, MemorySwarm, Node
 JOB = "0123456789abcdef0123456789abcdef"
 SPLIT = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
 STEP = StepPlan(name="main", map_only=True, splits=(SPLIT,))
-PLAN = JobPlan(name="job", steps=(STEP,), split_bytes=100, python="3.11", replicas=2)
+PLAN = JobPlan(name="job", steps=(STEP,), split_bytes=100, python="3.11", level=LEVEL, replicas=2)
 
 
 @pytest.fixture

@@ -25,11 +25,11 @@ from mapreduce.records.values.columns import pack_column, unpack_column
 from membership.bounds import PAGE_BREAK
 from membership.consensus.messages import Birth
 from membership.consensus.register import Record
-from membership.features import LEVEL, LEVEL_META, PAGES_LEVEL, said_of_us
+from membership.features import said_of_us
 from membership.view import NodeId
 from p2p.core.service import Say
 from p2p.jobs.groups import first_group
-from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
+from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import RECORD_FORMAT, pack_record, unpack_head, unpack_record
 from p2p.messages.paged_records import WinnerPages
 from p2p.messages.pages import PagedFrame, pages_of
@@ -65,17 +65,16 @@ def large_record() -> JobRecord:
 
 
 def test_a_record_with_pages_reads_back() -> None:
-    data = pack_record(large_record(), LEVEL)
+    data = pack_record(large_record())
     assert unpack_record(data) == large_record()
     assert unpack_head(data).ballot == 3
-    assert pack_record(large_record()) == data
 
 
 def test_a_commit_changes_few_bytes_of_a_large_record() -> None:
     [stage] = large_record().stages
     won = replace(stage, winners=(Winner(attempt=1, worker=0), *stage.winners[1:]))
     after = replace(large_record(), applied=300, stages=(won,))
-    new = set(pages_of(pack_record(after, LEVEL))) - set(pages_of(pack_record(large_record(), LEVEL)))
+    new = set(pages_of(pack_record(after))) - set(pages_of(pack_record(large_record())))
     assert sum(map(len, new)) < 10_000
 
 
@@ -84,14 +83,13 @@ def test_only_changed_pages_are_decoded_again() -> None:
     won = replace(stage, winners=(Winner(attempt=1, worker=0), *stage.winners[1:]))
     records = [large_record(), replace(large_record(), stages=(won,))]
     writer, reader = WinnerPages(), WinnerPages()
-    first, second = [unpack_record(pack_record(record, LEVEL, writer), reader) for record in records]
+    first, second = [unpack_record(pack_record(record, writer), reader) for record in records]
     assert [first, second] == records
     assert first.stages[0].winners[-1] is second.stages[0].winners[-1]
 
 
-def test_small_records_and_those_of_earlier_clients_have_no_pages() -> None:
-    assert format_of(pack_record(BORN, LEVEL)) == RECORD_FORMAT
-    assert format_of(pack_record(large_record(), PAGES_LEVEL - 1)) == RECORD_FORMAT
+def test_small_records_have_no_pages() -> None:
+    assert format_of(pack_record(BORN)) == RECORD_FORMAT
 
 
 @pytest.mark.parametrize(("most_bytes", "left"), [(9_000, "abcdefgh"), (2_500, "dh"), (500, "")])
@@ -111,7 +109,7 @@ def swarm(tmp_path: Path) -> Iterator[MemorySwarm]:
     stage = StageRecord(
         kind=StageKind.MAP, tasks=1, partitions=1, places=((0,),), winners=(None,), borders=BORDERS
     )
-    payload = pack_record(replace(BORN, stage=0, stages=(stage,), nodes=(NodeId("a"),)), LEVEL)
+    payload = pack_record(replace(BORN, stage=0, stages=(stage,), nodes=(NodeId("a"),)))
     parts.registers.found(KEY, Record(generation=0, epoch=0, members=members, payload=payload), made.now)
     assert made.run(20, lambda: bool(leader_of(made)))
     yield made
@@ -121,7 +119,7 @@ def swarm(tmp_path: Path) -> Iterator[MemorySwarm]:
 def start(swarm: MemorySwarm, names: str) -> Node:
     for name in names:
         node = swarm.add(name, [one.peer.swim.me.address for one in swarm.nodes.values()])
-        node.engine.parts.table.take_plan(JOB, replace(PLAN, level=LEVEL))
+        node.engine.parts.table.take_plan(JOB, PLAN)
     assert swarm.run(20, swarm.agreed)
     return node
 
@@ -156,21 +154,12 @@ def test_pages_outlive_all_of_their_first_keepers(swarm: MemorySwarm) -> None:
         swarm.run(1)
 
 
-def test_a_peer_that_knows_no_pages_does_not_become_a_keeper(swarm: MemorySwarm) -> None:
-    swarm.crash("a")
-    swarm.meta[LEVEL_META] = str(PAGES_LEVEL - 1)
-    start(swarm, "d")
-    swarm.run(6)
-    group = swarm.nodes[leader_of(swarm)].engine.parts.registers.group(KEY)
-    assert "d" not in nodes_of(group.members)
-
-
 @pytest.mark.slow
 def test_a_restart_takes_the_pages_from_the_last_keeper(swarm: MemorySwarm) -> None:
     assert swarm.run(20, lambda: all(has_pages(swarm, name) for name in "abc"))
     last = "abc".replace(leader_of(swarm), "")[0]
     lose(swarm, list("abc".replace(last, "")))
-    spec = JobSpec(plan=replace(PLAN, level=LEVEL), code=JobCode(job=b"", files={}, file=None, digest=""))
+    spec = JobSpec(plan=PLAN, code=JobCode(job=b"", files={}, file=None, digest=""))
     swarm.nodes[last].engine.parts.store.put(JOB, SPEC_STAGE, 0, SPEC_ATTEMPT, pack_spec(spec))
     assert restart(swarm, start(swarm, "de")).reason == ""
     assert swarm.run(20, lambda: bool(leader_of(swarm)))

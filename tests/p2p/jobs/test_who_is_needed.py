@@ -116,7 +116,7 @@ def test_a_job_without_copies_has_one_keeper_and_the_next_one_too() -> None:
 def test_a_group_that_is_smaller_than_it_should_be_is_not_right() -> None:
     house = House(here="abcde", leaving="")
     assert not house.needs_me()
-    house.plans[JOB] = SimpleNamespace(replicas=3, level=0)
+    house.plans[JOB] = SimpleNamespace(replicas=3)
     assert house.needs_me()
 
 

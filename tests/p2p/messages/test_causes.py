@@ -1,45 +1,23 @@
-"""Causes travel as codes. Records of 0.5 have only words, and keep their meaning in both directions."""
+"""Causes travel as codes, and no decision reads the words."""
 
 from __future__ import annotations
 
 from typing import Any
 
 import pytest
-from msgspec import Struct, defstruct, msgpack
-from msgspec.structs import fields
+from msgspec import msgpack
 
-from mapreduce.engines.protocol.failures import NO_ROOM, NOT_HELD, blame_disk, is_for_lack_of_room
+from mapreduce.engines.protocol.failures import NO_ROOM, NOT_HELD, is_for_lack_of_room
 from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.errors import Cause
 from p2p.extensions.each_and_launch.client.changes import without_upgrade_row
 from p2p.messages.file_upkeep import NameKept
 from p2p.reasons import restart_advice
 
-WITH_CAUSES: list[tuple[Any, Cause]] = [
-    (blame_disk(Failure(kind="UserCode", message="OSError: No space left on device")), Cause.NO_ROOM),
-    (
-        Failure(
-            kind="EnvironmentFailed",
-            message="a.txt: block 0 of 1 is on no running peer: its upload was interrupted",
-            stated_cause=Cause.BLOCK_LOST,
-        ),
-        Cause.BLOCK_LOST,
-    ),
-    (Failure(kind="UserCode", message="KeyError: 'a'", stated_cause=Cause.OTHER), Cause.OTHER),
-]
 
-
-def as_in_0_5(kind: type[Struct]) -> type[Struct]:
-    known = [(one.name, one.type) for one in fields(kind) if one.name != "stated_cause"]
-    return defstruct(kind.__name__, known, array_like=True)
-
-
-@pytest.mark.parametrize(("record", "cause"), WITH_CAUSES)
-def test_a_record_that_a_peer_of_0_5_has_rewritten_keeps_its_cause(record: Any, cause: Cause) -> None:
-    there = msgpack.decode(msgpack.encode(record), type=as_in_0_5(type(record)))
-    back = msgpack.decode(msgpack.encode(there), type=type(record))
-    assert back.stated_cause is Cause.UNSTATED
-    assert back.cause is record.cause is cause
+def test_a_stored_failure_without_a_cause_is_taken_for_any_other() -> None:
+    stored = msgpack.encode(["EnvironmentFailed", NO_ROOM])
+    assert msgpack.decode(stored, type=Failure).cause is Cause.OTHER
 
 
 def test_a_stated_cause_overrules_the_words() -> None:
@@ -54,7 +32,6 @@ def test_a_cause_of_a_later_release_is_taken_for_any_other() -> None:
 
 
 def test_the_words_that_stored_failures_and_other_releases_rely_on_stay() -> None:
-    assert NO_ROOM == "the peer's disk is full"
     assert NOT_HELD == "the output is not here any more"
     assert restart_advice("ab") == "; if the loss is permanent, run 'ringreduce restart ab'"
 

@@ -20,6 +20,7 @@ from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import SendTo
 from membership.consensus.messages import Accept, AskHearing, Birth, Hearing, Prepare
 from membership.consensus.register import AcceptorId, Ballot, Record
+from membership.features import LEVEL
 from membership.swim.config import LOCAL
 from membership.swim.messages import Gossip, Rumour
 from membership.swim.swim import Swim
@@ -54,7 +55,7 @@ ORPHAN_S = 3600.0  # the job's time to live
 STEP = StepPlan(
     name="main", map_only=True, splits=(InputSplit(path="/0", name="0", size_bytes=1, key="/0:0"),)
 )
-PLAN = JobPlan(name="job", steps=(STEP,), split_bytes=100, python="3.11", ttl_s=ORPHAN_S)
+PLAN = JobPlan(name="job", steps=(STEP,), split_bytes=100, python="3.11", level=LEVEL, ttl_s=ORPHAN_S)
 BEGUN_AT_S, WALL_S = 100.0, 1e9
 LEFT_S = 0.5
 
@@ -208,7 +209,7 @@ def test_a_job_whose_keepers_are_all_away_is_not_unknown_to_who_has_its_spec(pee
     split = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
     step = StepPlan(name="main", map_only=True, splits=(split,))
     peer.engine.parts.table.take_plan(
-        other, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11")
+        other, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11", level=LEVEL)
     )
     peer.hear(q.Follow(number=8, job=other), "client")
     peer.advance(5.0)
@@ -275,7 +276,7 @@ class Leading(Alone):
         split = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
         step = StepPlan(name="main", map_only=True, splits=(split,))
         self.engine.parts.table.take_plan(
-            JOB, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11")
+            JOB, JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11", level=LEVEL)
         )
         self.advance(10.0)
         assert self.leads()
@@ -432,7 +433,9 @@ def spec_of_another_python() -> bytes:
     """What a peer refuses when it has looked at it."""
     split = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
     step = StepPlan(name="main", map_only=True, splits=(split,))
-    plan = JobPlan(name="job", steps=(step,), split_bytes=100, python="2.7", replicas=2, ttl_s=60.0)
+    plan = JobPlan(
+        name="job", steps=(step,), split_bytes=100, python="2.7", level=LEVEL, replicas=2, ttl_s=60.0
+    )
     return pack_spec(JobSpec(plan=plan, code=JobCode(job=b"", files={}, file=None, digest="")))
 
 
@@ -451,7 +454,7 @@ def spec_with_a_side_file(content: bytes) -> bytes:
     """A spec with a side file of this content."""
     split = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
     step = StepPlan(name="main", map_only=True, splits=(split,))
-    plan = JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11")
+    plan = JobPlan(name="job", steps=(step,), split_bytes=100, python="3.11", level=LEVEL)
     code = JobCode(job=b"", files={}, file=None, digest=digest(b"", {}, None))
     return pack_spec(JobSpec(plan=plan, code=code, side_files={"words": content}))
 

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import pickle
 from pathlib import Path
-from types import SimpleNamespace
-from typing import Any
 
 import msgpack
 import pytest
@@ -17,12 +14,9 @@ from mapreduce.engines.protocol.messages import HeldGroup
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.tasks.orders import TaskDone
-from p2p.storage.job_files import OpenedJob
 from p2p.storage.segments import HEAD_BYTES, Covers, EntrySource, heading, known_digest
 from p2p.storage.store import Store
-from p2p.tasks.orders import TaskOrders
 from p2p.tasks.outputs import TaskOutputs
-from tests.mapreduce.fake_swarm import plan
 
 JOB = "ab" * 16
 SETUP = StageSetup(
@@ -81,23 +75,6 @@ def test_a_part_without_rows_is_kept_if_the_next_step_reads_it(
     task = structs.replace(TASK, setup=structs.replace(SETUP, kind=StageKind.REDUCE))
     done = TaskDone(task=4, attempt=9, path="/attempts/part-00004.9", bytes_out=40, cuts=cuts)
     assert outputs.take(task, done, took_s=0.0).result.is_empty == is_empty
-
-
-@pytest.mark.parametrize(("level", "is_new"), [(28, False), (29, True)])
-def test_a_job_of_release_0_9_writes_only_what_its_peers_read(
-    tmp_path: Path, level: int, is_new: bool
-) -> None:
-    store = Store(str(tmp_path))
-    opened = OpenedJob(plan=structs.replace(plan(), level=level), code=b"", params={}, side_files={})
-    files: Any = SimpleNamespace(get=lambda _: opened, work_directory=lambda *_: str(tmp_path))
-    files.spools = SimpleNamespace(use=lambda *_: None)
-    task = structs.replace(TASK, setup=structs.replace(SETUP, kind=StageKind.REDUCE))
-    _, load = TaskOrders(me="a", memory_bytes=1, files=files, store=store).make(task)
-    step = pickle.loads(load.setup)
-    outputs = TaskOutputs(store)
-    outputs.take(task, TaskDone(4, 9, "/attempts/part", bytes(16), bytes_out=10), 0.0, level)
-    (part,) = outputs.sources(JOB, HeldGroup(stage=0, partitions=(), tasks=(4,), attempts=(9,))) or []
-    assert step.compresses_runs == step.digests_runs == bool(part.entry.digest) == is_new
 
 
 def test_spills_are_stored_in_place_and_copied_in_their_order(outputs: TaskOutputs, tmp_path: Path) -> None:

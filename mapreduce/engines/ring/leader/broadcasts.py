@@ -17,8 +17,6 @@ from mapreduce.engines.ring.leader.outbox import Outbox
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.engines.ring.replicas.placement import can_work
-from mapreduce.packing.specs.spec import JobPlan
-from membership.features import level_of
 from membership.view import NodeId, View
 
 __all__ = ["Broadcasts"]
@@ -28,7 +26,6 @@ __all__ = ["Broadcasts"]
 class Broadcasts:
     """What one leader tells all its workers."""
 
-    plan: JobPlan
     members: tuple[NodeId, ...]  # of the job's group
     stage: CurrentStage
     tracker: OutputTracker
@@ -39,12 +36,12 @@ class Broadcasts:
     def make_offer(self, record: JobRecord, view: View) -> None:
         """Send all workers the stage and the targets of its outputs."""
         offer = self.stage.new_offer(record, view, self.members)
-        self.out.send_all((node, offer) for node in self._spec_readers(view))
+        self.out.send_all((peer.node, offer) for peer in self.peers)
 
     def beat_to_all(self, record: JobRecord, view: View, spent: bytes) -> None:
         """Send all workers a beat. `spent` names the partitions whose runs they may free."""
         self._save_room = () if self.stage.run is None else self.stage.run.fragments.save_room()
-        self.out.send_all((node, self.beat(node, record, view, spent)) for node in self._spec_readers(view))
+        self.out.send_all((peer.node, self.beat(peer.node, record, view, spent)) for peer in self.peers)
 
     def beat(self, to: NodeId, record: JobRecord, view: View, spent: bytes = b"") -> Beat:
         """Return the beat for one worker."""
@@ -60,11 +57,3 @@ class Broadcasts:
             spent=spent,
             save_room=self._save_room,
         )
-
-    def can_read_spec(self, node: NodeId, view: View) -> bool:
-        """A beat or an offer makes a worker open the spec, which it cannot if its release is older."""
-        member = view.get(node)
-        return member is None or level_of(member) >= self.plan.level
-
-    def _spec_readers(self, view: View) -> list[NodeId]:
-        return [peer.node for peer in self.peers if self.can_read_spec(peer.node, view)]

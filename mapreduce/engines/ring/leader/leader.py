@@ -43,6 +43,7 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.call_news import CallNews
 from mapreduce.engines.protocol.change_kinds import AddTapes, Cancel, Change, CommitTasks, Fail, Lost, Redo
 from mapreduce.engines.protocol.config import JobsConfig
+from mapreduce.engines.protocol.earlier_releases import EARLIER_RELEASE, is_of_earlier_release
 from mapreduce.engines.protocol.effects import Announce, JobEnded, LeaderEffect, Propose, Stalled
 from mapreduce.engines.protocol.messages import (
     AskFate,
@@ -180,7 +181,7 @@ class Leader:
         self._departures = Departures(self._stage, self._tracker, self._deaths, self._counts, self._out)
         self._fail = partial(_fail_job, self._proposals, self._out)  # It proposes that the job fails.
         # It sends the offers and beats.
-        self._broadcasts = Broadcasts(plan, members, self._stage, self._tracker, self._peers, self._out)
+        self._broadcasts = Broadcasts(members, self._stage, self._tracker, self._peers, self._out)
         # It handles what workers send.
         self._messages = WorkerMessages(
             stage=self._stage,
@@ -222,6 +223,8 @@ class Leader:
         self._note_marks(now)
         if cancelled_by is not None:
             self._proposals.decide(Cancel(by=cancelled_by, at_s=now + self._out.wall_offset_s))
+        elif is_of_earlier_release(self._plan):
+            self._fail(EARLIER_RELEASE, now)
         self._propose(now)
         return self._out.take()
 
@@ -233,8 +236,7 @@ class Leader:
         if self._ending is not None:
             self._out.send(sender, self._ending.fate)
         elif isinstance(message, AskFate) or message.ballot < self.record.ballot:
-            if self._broadcasts.can_read_spec(sender, self._view):
-                self._out.send(sender, self._broadcasts.beat(sender, self.record, self._view))
+            self._out.send(sender, self._broadcasts.beat(sender, self.record, self._view))
         elif message.ballot == self.record.ballot and (peer := self._peers.get(sender)) is not None:
             self._handle(message, peer, now)
         return self._out.take()
@@ -278,9 +280,7 @@ class Leader:
             if self._stage.run is not None:
                 self._broadcasts.make_offer(self.record, self._view)
         elif (offer := self._stage.offer) is not None:
-            self._out.send_all(
-                (peer.node, offer) for peer in joined if self._broadcasts.can_read_spec(peer.node, self._view)
-            )
+            self._out.send_all((peer.node, offer) for peer in joined)
         self._advance(now)
         return self._out.take()
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from mapreduce.context import MAX_COUNTERS
 from mapreduce.engines.protocol.change_kinds import Change, DropStages, Fail, Finish, OpenStage
 from mapreduce.engines.protocol.changes import changed
-from mapreduce.engines.protocol.key_columns import fitting_borders
+from mapreduce.engines.protocol.key_columns import thinned
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind, StageTallies
 from mapreduce.engines.protocol.stages import Stage, StageGraph
@@ -121,7 +121,7 @@ def _opening(
         ).lists
     borders = None
     if stage.kind is StageKind.MAP and plan.steps[stage.step].sample_keys and partitions > 1:
-        borders = fitting_borders(_borders(samples, partitions), plan.level)
+        borders = thinned(_borders(samples, partitions))
     step = plan.steps[stage.step]
     tallies = None
     if plan.reuse is not None and stage.kind is not StageKind.SAMPLE:

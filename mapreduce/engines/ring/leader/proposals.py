@@ -42,7 +42,6 @@ from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.openings import changes_after
 from mapreduce.engines.ring.leader.stage_run import StageRun
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from membership.features import PAGES_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["Proposals"]
@@ -249,15 +248,7 @@ class Proposals:
             counts.activity.note("committed", commit.worker, 1, now, size_bytes=commit.result.size_bytes)
         unsaved, counts.unsaved = counts.unsaved, Counter()
         is_result = run.stage.index == self._graph.result_stage
-        return [
-            CommitTasks(
-                stage=run.stage.index,
-                commits=ready,
-                is_result=is_result,
-                may_have_pages=self._graph.plan.level >= PAGES_LEVEL,
-                **unsaved,
-            )
-        ]
+        return [CommitTasks(stage=run.stage.index, commits=ready, is_result=is_result, **unsaved)]
 
     def _take_events(self, now: float, *, all_: bool) -> list[Change]:
         events, self._events = self._events, []

@@ -32,7 +32,6 @@ from mapreduce.engines.ring.leader.room_watch import ADVICE
 from mapreduce.engines.ring.replicas.placement import can_work
 from mapreduce.plan import default_partitions
 from mapreduce.system.plain_text import size_text
-from membership.features import FREEING_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["NOTHING_STORED", "RoomForecast", "StoredInputs"]
@@ -155,7 +154,7 @@ class RoomForecast:
             input_bytes=self._inputs.input_bytes,
             side_bytes=self._inputs.side_bytes,
             replicas=self._plan.replicas,
-            slots=sum(peers.values()) if self._plan.level >= FREEING_LEVEL else None,
+            slots=sum(peers.values()),
         )
 
     def _output_bytes(self, record: JobRecord, stage: Stage, least_tasks: int) -> float | None:

@@ -55,7 +55,6 @@ from mapreduce.fragments import FailedCall
 from mapreduce.packing.specs.spec import JobPlan, PackedColumn
 from mapreduce.plan import MAX_TASKS, task_name
 from mapreduce.system.plain_text import job_list
-from membership.features import WITNESS_LEVEL
 from membership.view import NodeId
 
 __all__ = ["StageRun"]
@@ -113,7 +112,6 @@ class StageRun:
             self.pool,
             self._max_attempts,
             given_up_limit(plan.steps[stage.step].skip_limit, plan.steps[stage.step].has_fallback),
-            needs_witness=plan.level >= WITNESS_LEVEL,
             has_unseen_tasks=self.pool.committed_count > 0 or any(opened.tapes),
         )
         self._retries = CallRetries(self._calls, self.pool, peers, self.suitability, self._max_attempts)

@@ -44,7 +44,6 @@ from mapreduce.engines.ring.replicas.placement import (
 from mapreduce.needs import CPU, Amounts, amounts_text, parse_amounts, shortfall
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
 from mapreduce.records.inputs.names import shown
-from membership.features import level_of, upgrade_advice
 from membership.view import Member, NodeId, View
 
 __all__ = [
@@ -80,16 +79,11 @@ def resources_of(member: Member) -> dict[str, int]:
     return has
 
 
-def _is_older(plan: JobPlan, member: Member, _view: View) -> str:
-    return "runs an earlier release" if level_of(member) < plan.level else ""
-
-
 def _lacks_resources(step: StepPlan, member: Member) -> str:
     return shortfall(step.needs, resources_of(member)) if step.needs else ""
 
 
 JOB_RULES: tuple[JobRule, ...] = (
-    _is_older,
     lambda _, one, view: describe(one, view),
     lambda plan, one, _: unfit_for(plan, one),
 )
@@ -114,8 +108,6 @@ def view_for_targets(plan: JobPlan, view: View) -> View:
 
 def refusal(plan: JobPlan, view: View) -> str:
     """Say why a job is not accepted by the ring as it is now; "" if it is."""
-    if text := upgrade_advice(view, plan.level):
-        return text
     for stage in StageGraph(plan).stages:
         if stage.kind is StageKind.MAP and (text := Eligibility(plan, stage, view).lacking(lambda _: True)):
             advice = "; a peer declares what it has with --has" if plan.steps[stage.step].needs else ""

@@ -56,7 +56,6 @@ from mapreduce.engines.ring.replicas.run_targets import run_duties, with_ample_r
 from mapreduce.engines.ring.replicas.spent_runs import spent_bitmap
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.system.plain_text import counted
-from membership.features import FREEING_LEVEL, OWN_PARTS_LEVEL, OWN_RUNS_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["OutputTracker"]
@@ -174,7 +173,7 @@ class OutputTracker:
         is_large = (
             runs.expected_bytes >= config.freed_shuffle_bytes and runs.run_bytes >= config.freed_run_bytes
         )
-        runs.may_be_freed = is_large and not runs.is_merged and self._graph.plan.level >= FREEING_LEVEL
+        runs.may_be_freed = is_large and not runs.is_merged
 
     def _track(self, record: JobRecord, stage: Stage) -> StageOutputs:
         """Begin to track the copies of a stage's outputs."""
@@ -398,10 +397,7 @@ class OutputTracker:
         return with_ample_room(zones, kept.target_lists, kept.expected_bytes, self.free_bytes)
 
     def _able_to_keep(self, stage: int) -> tuple[Zone, ...]:
-        level = self._graph.plan.level
-        keeps_runs = self._graph[stage].has_shuffle and level >= OWN_RUNS_LEVEL
-        keeps_parts = self._graph[stage].is_parts and level >= OWN_PARTS_LEVEL
-        return zones_of(self._ring) if keeps_runs or keeps_parts else ()
+        return zones_of(self._ring) if self._graph[stage].has_shuffle or self._graph[stage].is_parts else ()
 
     @property
     def has_other_keeping(self) -> bool:

@@ -16,7 +16,6 @@ is in the list, or the list has no successor              the list
 accepts no copies: it is full, leaving or of weight 0     the list
 is short of room, or a peer of the list is                the list
 would leave the run in fewer zones than the list has      the list
-runs a job of 0.8.0, whose workers may not know the rule  the list
 otherwise                                                 the list, with the mapper in place of a successor
 ========================================================  ===============================================
 

@@ -33,7 +33,6 @@ Why this is safe
    reduce task or the copy that needs them then reports them as missing.
 7. *Recomputing ends.* Nothing is spent while an output is missing. Its loss would take back all parts, so the
    runs freed meanwhile would be the next loss, and so on for ever.
-8. *A job of 0.9.0 frees nothing*, since its next leader may not know these rules.
 
 The price is paid when an output loses all its copies in the reduce stage: every map task of the step runs
 again, because each had a run in the freed partitions.

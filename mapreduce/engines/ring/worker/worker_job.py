@@ -89,7 +89,6 @@ from mapreduce.needs import Amounts, most_at_once
 from mapreduce.packing.specs.job_sizes import is_small
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.plan import LAUNCH_STEP
-from membership.features import FREEING_LEVEL, SAVING_LEVEL
 from membership.view import NodeId, View
 
 __all__ = ["WorkerJob"]
@@ -373,7 +372,7 @@ class WorkerJob:
 
     def hand_over(self, view: View) -> None:
         """This peer is leaving: ask its attempts to end with a tape, if another peer can go on from there."""
-        if self._stage is None or self.plan is None or self.plan.level < SAVING_LEVEL or self.is_carrier:
+        if self._stage is None or self.plan is None or self.is_carrier:
             return
         request = RestRequest(self.free_bytes, max(1, self.claiming.link_bytes_per_s), hands_over=True)
         for held in self.attempts.by_number.values():
@@ -439,7 +438,7 @@ class WorkerJob:
         """
         if self.refused.are_waiting():
             return True
-        if self.plan is None or self._stage is None or self.plan.level < FREEING_LEVEL:
+        if self.plan is None or self._stage is None:
             return False
         needed_bytes = ROOM_PER_UNCOMMITTED_COPY * self.plan.replicas * self.claiming.uncommitted_bytes
         return self._stage.setup.kind is StageKind.REDUCE and self.free_bytes < needed_bytes
@@ -476,7 +475,7 @@ class WorkerJob:
         held = self.attempts.by_number.get(attempt)
         if held is None or held.phase is not Phase.RUNNING:
             return
-        if problem := exceeded_limit(output.result, self.plan.level if self.plan else 0):
+        if problem := exceeded_limit(output.result):
             self.out.append(CancelTask(job=self.job, attempt=attempt))  # for what it wrote
             failure = Failure(kind="JobDefinitionError", message=problem, stated_cause=Cause.REPORT_TOO_LARGE)
             self.task_failed(attempt, failure, (), now)

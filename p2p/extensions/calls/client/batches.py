@@ -203,7 +203,6 @@ class Batches:
                 generation=generation,
                 is_urgent=batch.is_urgent,
                 worker_number=ASK_FOR_NUMBER,
-                wants_figures=True,
                 exit_timeout_s=self._lifetime.exit_timeout_s,
             )
             self._links.send(batch.site, order)

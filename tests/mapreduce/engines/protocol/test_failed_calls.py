@@ -248,11 +248,6 @@ def test_a_new_leader_does_not_take_the_last_row_for_the_only_one(has_unseen_tas
     assert fail_without_a_witness(calls) == (3 if has_unseen_tasks else 0)
 
 
-def test_a_job_of_a_release_without_witnesses_skips_after_its_last_try():
-    _, calls = running(1, needs_witness=False)
-    assert (fail(calls), is_skipped(calls)) == (0, True)
-
-
 def test_a_fragment_does_not_hold_its_task():
     pool, calls = running(2)
     pool.suspended[0] = None

@@ -27,6 +27,7 @@ from mapreduce.packing.specs.spec import MAX_TASKS, PackedColumn
 from mapreduce.records.values.columns import pack_column
 from membership.view import NodeId
 from p2p.messages.leader_worker import JOB_KINDS
+from p2p.messages.pages import MAX_MESSAGE_BYTES
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan, splits, step
 
@@ -95,11 +96,9 @@ def test_a_status_that_is_no_text_does_not_keep_a_worker_from_saying_what_it_wor
         (counting(("n" * 300, 1)), "a string of at most 256 characters"),
         (counting((HALF_A_CHARACTER, 1)), "a string of at most 256 characters"),
         (counting(*((f"n{i}", 1) for i in range(MAX_COUNTERS + 1))), "4,097 counters"),
-        (counting(*((f"{i:0256}", 1) for i in range(MAX_COUNTERS))), "bytes"),
-        (TaskOutput(result=AttemptResult(sample=PackedColumn(form=0, data=bytes(1 << 20)))), "bytes"),
         (TaskOutput(result=AttemptResult(cuts=tuple(range(MAX_TASKS + 1)))), "larger splits"),
     ],
-    ids=["a long name", "half a character", "many names", "many long names", "a large sample", "many cuts"],
+    ids=["a long name", "half a character", "many names", "many cuts"],
 )
 def test_news_that_no_message_can_carry_fail_the_job_with_a_line_that_says_of_what_there_is_too_much(
     output: TaskOutput, reason: str
@@ -109,6 +108,14 @@ def test_news_that_no_message_can_carry_fail_the_job_with_a_line_that_says_of_wh
     assert record.failure.kind == "JobDefinitionError"
     assert reason in record.failure.message
     assert "map-0000" in record.failure.message
+
+
+def test_a_result_that_is_longer_than_a_frame_is_committed() -> None:
+    swarm = FakeSwarm(3)
+    swarm.message_bytes_max = MAX_MESSAGE_BYTES
+    names = [f"{i:0256}" for i in range(MAX_COUNTERS - 1)]
+    record = ended(swarm, StageKind.MAP, counting(*((name, 1) for name in names)))
+    assert record.counters == {**dict.fromkeys(names, 2), "parts": 2}
 
 
 def test_what_such_an_attempt_wrote_is_removed() -> None:

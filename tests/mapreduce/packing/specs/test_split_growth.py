@@ -21,7 +21,6 @@ from mapreduce.packing.specs.step_inputs import sample_splits
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, GROWN_TASKS, MAX_TASKS, Split, joined_pieces, sampled
 from mapreduce.records.inputs.split_planning import InputSource, outline_splits
 from mapreduce.records.inputs.stretches import LazySplits
-from membership.features import JOINING_LEVEL
 from p2p.messages.leader_worker import MAX_RECORD_BYTES, pack_record
 from tests.mapreduce.conftest import Place
 from tests.mapreduce.engines.protocol.test_record import led
@@ -120,8 +119,6 @@ def test_a_ring_joins_the_pieces_of_parts_that_have_outgrown_their_input() -> No
     assert [(one.part, one.start, one.end) for one in pieces] == [
         (n, *at) for n in range(256) for at in borders
     ]
-    older = StageGraph(structs.replace(plan, level=JOINING_LEVEL - 1))
-    assert older.task_count(record, older[2]) == 32_768
 
 
 def test_pieces_are_not_joined_across_parts_or_with_a_second_reading() -> None:

@@ -15,7 +15,6 @@ from mapreduce.engines.protocol.record import StageKind, StageUses
 from mapreduce.engines.protocol.report_limits import reportable_cuts
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.plan import MAX_TASKS
-from membership.features import FORESEEING_LEVEL
 from membership.view import NodeId
 from tests.mapreduce.engines.protocol.test_record import led
 from tests.mapreduce.packing.specs.test_split_growth import GIB, files, finished, keyed, plan_of
@@ -72,7 +71,6 @@ def test_pieces_are_joined_only_if_this_step_or_a_later_one_needs_it(later: Any,
     pieces: Any = graph.inputs_of(record, graph[2])
     assert len(pieces) == tasks
     assert sum(piece.end - piece.start for piece in pieces) == 260 * GIB
-    assert StageGraph(replace(plan, level=FORESEEING_LEVEL - 1)).task_count(record, graph[2]) == 8_320
 
 
 @pytest.mark.parametrize("count", [MAX_TASKS, MAX_TASKS + 1, 100_001])
@@ -87,7 +85,7 @@ def test_the_most_tasks_leave_room_for_what_a_kept_step_has_used() -> None:
     opening = OpenStage(stage=0, kind=StageKind.MAP, tasks=MAX_TASKS, partitions=1)
     commit = Commit(task=0, attempt=1, worker=NodeId("a"), result=AttemptResult(uses=(b"used",)))
     empty = replace(led(), stage=-1, stages=())
-    record = changed(empty, [opening, CommitTasks(stage=0, commits=(commit,), may_have_pages=True)])
+    record = changed(empty, [opening, CommitTasks(stage=0, commits=(commit,))])
     assert record.stages[0].uses.by_task[0] == (0,)
 
 

@@ -11,7 +11,7 @@ import ringreduce as rr
 
 from mapreduce.engines.protocol.failed_calls import MAX_TOLD, FailedCalls
 from mapreduce.engines.protocol.task_pool import TaskPool
-from mapreduce.fragments import FailedCall
+from mapreduce.fragments import FailedCall, Trial
 from mapreduce.tasks.call_marks import AT, INSIDE, ROW, CallMark, mark_path, read_mark
 from mapreduce.tasks.calls.tries import Tries
 from mapreduce.tasks.child_process import Child
@@ -144,8 +144,8 @@ def test_only_a_row_with_one_try_left_needs_a_new_process():
 
 
 def test_a_skipped_row_gives_its_task_the_attempts_back_but_cannot_fail_for_ever():
-    calls = FailedCalls(TaskPool(["a"]), 2, skip_limit=9, needs_witness=False)
-    failures = [FailedCall(row, 1, False, True) for row in (5, 5, 9, 9, 9)]
+    calls = FailedCalls(TaskPool(["a"]), 2, skip_limit=9)
+    failures = [FailedCall(row, 1, False, True, trial=Trial.WITNESSED) for row in (5, 5, 9, 9, 9)]
     assert [calls.failed(0, call, "", "a", {"a"}) for call in failures] == [1, 0, 1, 0, 2]
 
 

@@ -199,14 +199,6 @@ def test_a_datasets_string_is_taped_without_its_document(scene, tapes, tmp_path)
     assert len(scene.calls) == ROWS
 
 
-def test_the_jobs_of_the_previous_release_get_tapes_that_it_can_read(scene, tapes, monkeypatch):
-    ends = []
-    after_first_tape(monkeypatch, lambda report: ends.append(Path(report.path).read_bytes()[-8:]))
-    scene.max_attempts = 0
-    assert scene.run(1.0) == PAIRS
-    assert ends == [(1).to_bytes(8, "little")]
-
-
 @pytest.mark.parametrize("small_bytes", [0, 1 << 20])
 def test_tapes_are_not_replayed_over_another_file(scene, monkeypatch, small_bytes):
     def replacing(line):

@@ -40,7 +40,7 @@ def obstacle_of(failure: Failure) -> Obstacle:
 def test_a_lost_side_file_is_asked_for_again(file: str) -> None:
     failure = failure_of_lost_side_file(file)
     assert obstacle_of(failure) is Obstacle.NO_CARRIER
-    assert "is on no running peer" in failure.message, "a client of 0.5 resubmits by these words"
+    assert "is on no running peer" in failure.message
 
 
 def test_the_words_of_a_lost_block_do_not_make_another_failure_one() -> None:

@@ -51,7 +51,7 @@ class House:
         self.come("abc")
         table: Any = SimpleNamespace(
             heard=self.heard,
-            plan=lambda _job: SimpleNamespace(level=0, replicas=2, has_rival=False),
+            plan=lambda _job: SimpleNamespace(replicas=2, has_rival=False),
             packed=pack_record,
             record_in=lambda record: self.leaders[JOB].record,
         )

@@ -18,6 +18,7 @@ from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, StepPlan
 from membership.consensus.acceptor import Vote, encode_vote
 from membership.consensus.register import AcceptorId, Ballot, Record
+from membership.features import LEVEL
 from membership.ring import Ring
 from membership.view import NodeId
 from p2p.jobs.results.check_orders import ORDER_AGAIN_S
@@ -59,6 +60,7 @@ PLAN = JobPlan(
     ),
     split_bytes=100,
     python="3.11",
+    level=LEVEL,
     replicas=2,
     ttl_s=TTL_S,
 )

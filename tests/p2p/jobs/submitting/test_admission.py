@@ -8,9 +8,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import born
+from mapreduce.engines.protocol.record import JobStatus, born
 from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, RingCache, StepPlan
 from membership.consensus.register import Record
+from membership.features import LEVEL
 from p2p.jobs.groups import acceptors
 from p2p.jobs.submitting import admission as job_turns
 from p2p.messages import jobs as q
@@ -152,6 +153,17 @@ def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
             node.engine.parts.table.take_plan(job, SMALL)
     assert swarm.run(30.0, lambda: len(led(swarm)) >= 3 * MAX_BEGUN_JOBS)
     assert set(led(swarm)) <= set(jobs)
+
+
+def test_queued_jobs_of_an_earlier_release_fail_without_waiting_for_their_turn(
+    swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(job_turns, "MAX_BEGUN_JOBS", 0)
+    jobs = submit(swarm, 1) + submit(swarm, 3, replace(SMALL, level=LEVEL - 1), first=1)
+    swarm.run(1.0)
+    parts = swarm.nodes["a"].engine.parts
+    records = [parts.table.record_in(parts.registers.acceptor.get(JOB_KEY + job).record) for job in jobs]
+    assert [record.status for record in records] == [JobStatus.RUNNING, *[JobStatus.FAILED] * 3]
 
 
 def test_a_job_wants_its_cache_from_its_birth_to_its_end(swarm: MemorySwarm) -> None:

@@ -123,7 +123,7 @@ def test_messages_about_another_stage_are_answered_and_change_nothing() -> None:
     returned = m.Returned(job=JOB, ballot=1, stage=1, attempts=tuple(attempts))
     assert leader.receive(returned, B, swarm.now) == []
     working = m.Working(job=JOB, ballot=1, stage=1, session=1, seen=99, held=())
-    assert leader.receive(working, B, swarm.now) == []
+    assert sent(m.Settled, leader.receive(working, B, swarm.now)) == []
     assert leader._stage.run.pool.attempts == attempts  # type: ignore[union-attr]
 
 

@@ -18,7 +18,7 @@ from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.engines.ring.worker.outgoing import LARGE_BYTES
 from mapreduce.packing.specs.spec import JobPlan
-from membership.features import LEVEL, said_of_us
+from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan, plan_with, step
 
@@ -41,8 +41,8 @@ def swarm_with(inputs: Sequence[StoredInput | None], *, task_s: float, speed: in
     return swarm
 
 
-def converting(tasks: int, level: int = LEVEL) -> JobPlan:
-    return plan_with(plan(level=level), step("main", tasks, map_only=True))
+def converting(tasks: int) -> JobPlan:
+    return plan_with(plan(), step("main", tasks, map_only=True))
 
 
 def runners(swarm: FakeSwarm) -> Counter[NodeId]:
@@ -253,15 +253,6 @@ def test_a_peer_that_accepts_no_copies_keeps_no_part() -> None:
     swarm.commit()
     assert swarm.runs(StageKind.MAP) == [(0, A)]
     assert swarm.holders(0, 0) == [C, D]
-
-
-def test_the_parts_of_an_earlier_releases_job_go_to_their_target_lists() -> None:
-    swarm = swarm_with([block(f"{task}", A, size_bytes=1000 * MB) for task in range(8)], task_s=0.05)
-    swarm.submit(converting(8, level=26))
-    record = swarm.commit()
-    assert [swarm.holders(0, task) for task in range(8)] == [
-        sorted(target_list) for target_list in record.targets(0)
-    ]
 
 
 @pytest.mark.parametrize(("speed_of_a", "backups"), [(MB, 0), (MB // 10, 1)])

@@ -15,7 +15,7 @@ from mapreduce.engines.ring.leader.reducers import Reducers
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live
-from membership.features import LEVEL, OWN_RUNS_LEVEL, said_of_us
+from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan
 
@@ -37,7 +37,6 @@ def shuffling(
     partitions: int,
     task_s: float,
     part_bytes: int = 1_000,
-    level: int = LEVEL,
     replicas: int = 2,
 ) -> FakeSwarm:
     """Peers with these slots and links of 10 MB/s, whose job is about to map."""
@@ -51,7 +50,7 @@ def shuffling(
         add_peer(swarm, count)
     swarm.outcome = outcome
     swarm.duration = lambda order, _: task_s if order.setup.kind is StageKind.REDUCE else 0.01
-    swarm.submit(plan(MAPS, partitions, level=level, replicas=replicas))
+    swarm.submit(plan(MAPS, partitions, replicas=replicas))
     swarm.run_until(lambda: swarm.record().stage == 0)
     return swarm
 
@@ -69,9 +68,8 @@ def report(swarm: FakeSwarm, name: NodeId, live: Live) -> None:
         swarm.peers[name].worker.on_task_progress(job, attempt, live.packed(), b"")
 
 
-@pytest.mark.parametrize("level", [OWN_RUNS_LEVEL - 1, LEVEL])
-def test_small_machines_do_not_delay_slow_reducers(level: int) -> None:
-    swarm = shuffling(16, 1, 1, 1, partitions=64, task_s=2.5, level=level)
+def test_small_machines_do_not_delay_slow_reducers() -> None:
+    swarm = shuffling(16, 1, 1, 1, partitions=64, task_s=2.5)
     record = swarm.commit(limit_s=1.1 * 64 * 2.5 / 16)
     assert (record.counters["parts"], reducers(swarm).total()) == (64, 64)
 
@@ -87,9 +85,8 @@ def test_a_peer_that_joins_during_the_stage_reduces_and_keeps_its_parts() -> Non
     assert reducers(swarm)[joiner] >= 10
 
 
-@pytest.mark.parametrize("level", [OWN_RUNS_LEVEL - 1, LEVEL])
-def test_equal_links_send_equally_many_large_parts_whatever_the_slots(level: int) -> None:
-    swarm = shuffling(8, 2, 1, 1, partitions=16, task_s=0.2, part_bytes=10 * MB, level=level)
+def test_equal_links_send_equally_many_large_parts_whatever_the_slots() -> None:
+    swarm = shuffling(8, 2, 1, 1, partitions=16, task_s=0.2, part_bytes=10 * MB)
     swarm.push_s = lambda push, sender: PUSH_S if push.to == sender else 1.0
     swarm.commit()
     assert set(reducers(swarm).values()) == {4}

@@ -16,7 +16,7 @@ from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.leader import call_retries, recorded_tapes, stage_run
 from mapreduce.engines.ring.replicas.placement import DRAINING
 from mapreduce.reports.traces.journal import Journal
-from membership.features import DIVISION_LEVEL, said_of_us
+from membership.features import said_of_us
 from tests.mapreduce.dividing_swarm import JOB, ROW_S
 from tests.mapreduce.engines.ring.leader.test_fragment_grants import kill
 from tests.mapreduce.engines.ring.worker.test_worker_job import only
@@ -342,9 +342,8 @@ def test_it_repeats_that_request_with_each_beat() -> None:
     assert [one.request.hands_over for one in all_of(e.RequestRest, swarm)] == [True] * 3
 
 
-@pytest.mark.parametrize(("peers", "options"), [(1, {}), (2, {"level": DIVISION_LEVEL})])
-def test_it_keeps_a_task_that_no_other_peer_could_resume(peers: int, options: dict) -> None:
-    swarm = SavingSwarm(peers).start(1, **options)
+def test_it_keeps_a_task_that_no_other_peer_could_resume() -> None:
+    swarm = SavingSwarm(1).start(1)
     swarm.run_for(0.2)
     drain(swarm, runner(swarm))
     assert not all_of(e.RequestRest, swarm)

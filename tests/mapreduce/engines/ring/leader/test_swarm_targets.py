@@ -14,6 +14,7 @@ from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 MAP = StageKind.MAP
+JOB = "0" * 32
 
 
 # -- the dead and the suspected -------------------------------------------------------------------------
@@ -41,7 +42,11 @@ def test_the_copies_of_a_dead_peer_are_made_again() -> None:
     for partition, target_list in enumerate(swarm.record().targets(0)):
         assert len(target_list) == 2
         for task in range(60):
-            assert set(target_list) <= set(swarm.holders(0, task)), f"map {task}, partition {partition}"
+            attempt = swarm.record().stages[0].winners[task].attempt
+            living = [peer for peer in swarm.peers.values() if peer.is_up]
+            holders = [peer.id for peer in living if swarm.holds(peer, JOB, 0, task, attempt, partition)]
+            assert target_list[0] in holders, f"map {task}, partition {partition}"
+            assert len(holders) >= 2, f"map {task}, partition {partition}"
     swarm.commit()
 
 
@@ -51,13 +56,15 @@ def test_maps_run_again_only_when_every_copy_is_gone() -> None:
     swarm.submit(plan(tasks=30, partitions=1))
     swarm.run_until(lambda: swarm.done() >= 10)
     places = [int(n[1:]) for n in swarm.record().targets(0)[0]]
-    done = swarm.record().stages[0].done
+    won = [task for task, winner in enumerate(swarm.record().stages[0].winners) if winner is not None]
+    lost = [task for task in won if set(swarm.holders(0, task)) <= set(map(node, places))]
+    assert 0 < len(lost) < len(won)  # other mappers keep a copy of their own
     if 0 in places:
         swarm.lead("0" * 32, next(n for n in range(6) if n not in places))
     for place in places:
         swarm.kill(place, disk=False)
     record = swarm.commit(limit_s=120)
-    assert record.totals.maps_run_again >= done
+    assert len(lost) <= record.totals.maps_run_again < len(won)
     assert record.counters == {"maps": 30, "parts": 1}
 
 

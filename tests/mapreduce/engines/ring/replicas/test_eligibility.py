@@ -12,7 +12,7 @@ from mapreduce.engines.protocol.record import JobStatus, StageKind
 from mapreduce.engines.ring.replicas import eligibility
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
 from mapreduce.packing.specs.spec import JobPlan, StepPlan
-from membership.features import LEVEL, said_of_us
+from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, splits, step
 
 UNFIT = (("unfit", "1"),)
@@ -135,32 +135,6 @@ def test_a_machine_whose_maps_are_committed_may_be_lost() -> None:
     swarm.kill(2)
     swarm.commit()
     assert not stalls(swarm)
-
-
-def test_an_older_peer_that_joins_a_job_runs_no_task_and_stores_no_output() -> None:
-    swarm = current(3)
-    swarm.change(1, meta=(("level", str(LEVEL - 1)),))
-    new = replace(plan(), level=LEVEL)
-    assert eligibility.left_out(new, swarm.view) == {node(1): "runs an earlier release"}
-    assert [one.id for one in eligibility.view_for_targets(new, swarm.view) if not one.weight] == [node(1)]
-    assert "ringreduce up" in eligibility.refusal(new, swarm.view)
-
-
-def test_an_older_peer_is_never_led_to_fetch_a_spec_that_would_end_it() -> None:
-    swarm = current(3)
-    swarm.change(1, meta=(("level", str(LEVEL - 1)),))
-    job = swarm.submit(replace(plan(tasks=24), level=LEVEL))
-    swarm.run_until(lambda: swarm.done() > 0)
-    swarm.lead(job, 2)
-    swarm.commit()
-    assert {name for name, effect in swarm.effects if isinstance(effect, e.FetchPlan)} == {node(0), node(2)}
-
-
-def test_the_job_of_an_older_client_runs_on_peers_of_both_releases() -> None:
-    swarm = current(3)
-    swarm.change(1, meta=(("level", str(LEVEL - 1)),))
-    assert eligibility.left_out(plan(), swarm.view) == {}
-    assert eligibility.refusal(plan(), swarm.view) == ""
 
 
 def needing(tasks: int = 12, **needs: int) -> JobPlan:

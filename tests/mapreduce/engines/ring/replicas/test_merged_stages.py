@@ -11,10 +11,10 @@ from mapreduce.engines.protocol.messages import HeldGroup
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.plan import BYTES_PER_PARTITION, weight_counter
-from membership.features import LEVEL, said_of_us
+from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan, plan_with, step
 
-PLAN = plan_with(plan(level=LEVEL), step("main", 2, partitions=8, may_merge=True))
+PLAN = plan_with(plan(), step("main", 2, partitions=8, may_merge=True))
 
 
 def reducing(weight_bytes: int = 1) -> tuple[FakeSwarm, list[e.RunTask]]:

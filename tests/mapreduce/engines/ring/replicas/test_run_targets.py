@@ -12,7 +12,7 @@ from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, StageKind
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, TargetList, TargetLists, Zone
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs, run_duties, with_ample_room
-from membership.features import LEVEL, OWN_RUNS_LEVEL, said_of_us
+from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
 
@@ -54,16 +54,14 @@ def test_a_mapper_that_accepts_no_copies_sends_to_the_whole_list() -> None:
     assert run_duties(TargetLists(((A, B),)), 2, C, [(A,), (B,)]) == {A: (0, 1), B: (0, 1)}
 
 
-def mapped(
-    *, replicas: int = 2, level: int = LEVEL, reduce_s: float = 8.0, free_bytes: int = 1 << 40
-) -> FakeSwarm:
+def mapped(*, replicas: int = 2, reduce_s: float = 8.0, free_bytes: int = 1 << 40) -> FakeSwarm:
     """Five peers whose job has committed its maps."""
     swarm = FakeSwarm(5)
     for number in range(5):
         swarm.change(number, meta=said_of_us())
         swarm.peers[node(number)].worker.on_free_bytes(free_bytes)
     swarm.duration = lambda order, _: reduce_s if order.setup.kind is StageKind.REDUCE else 0.05
-    swarm.submit(plan(MAPS, PARTITIONS, replicas=replicas, level=level))
+    swarm.submit(plan(MAPS, PARTITIONS, replicas=replicas))
     swarm.run_until(lambda: swarm.done() == MAPS)
     return swarm
 
@@ -84,14 +82,6 @@ def test_a_run_crosses_once_for_each_further_copy_and_a_new_leader_adds_none(rep
     swarm.lead("0" * 32, 1)
     swarm.commit()
     assert sent_runs(swarm) == (replicas - 1) * MAPS * PARTITIONS
-
-
-def test_the_runs_of_an_earlier_releases_job_go_to_their_whole_lists() -> None:
-    swarm = mapped(level=OWN_RUNS_LEVEL - 1)
-    target_lists = swarm.record().targets(0)
-    for name, peer in swarm.peers.items():
-        duty = tuple(partition for partition, target_list in enumerate(target_lists) if name in target_list)
-        assert list(peer.stored.values()) == [{duty}] * MAPS
 
 
 def test_on_small_disks_the_next_owner_reduces_without_another_copy() -> None:

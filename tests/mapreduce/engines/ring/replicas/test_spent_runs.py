@@ -10,7 +10,7 @@ from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.engines.ring.replicas.spent_runs import spent_partitions
-from membership.features import FREEING_LEVEL, said_of_us
+from membership.features import said_of_us
 from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan
 
@@ -19,14 +19,14 @@ MAPS = 4
 PEERS = 4
 
 
-def reducing(*, level: int = FREEING_LEVEL, output_bytes: int = 1 << 19, partitions: int = 2) -> FakeSwarm:
+def reducing(*, output_bytes: int = 1 << 19, partitions: int = 2) -> FakeSwarm:
     """Return a ring that has begun to reduce. Partition 0 takes a second, and the others twenty."""
     swarm = FakeSwarm(PEERS, slow_least_s=100.0)
     for number in range(PEERS):
         swarm.change(number, meta=said_of_us())
     swarm.outcome = lambda order, _: changed(output_of(order), size_bytes=output_bytes)
     swarm.duration = lambda order, _: 20.0 if order.setup.kind is StageKind.REDUCE and order.task else 1.0
-    swarm.submit(plan(tasks=MAPS, partitions=partitions, level=level))
+    swarm.submit(plan(tasks=MAPS, partitions=partitions))
     swarm.run_until(lambda: any(one.reads for peer in swarm.peers.values() for one in peer.running.values()))
     return swarm
 
@@ -79,9 +79,8 @@ def test_runs_go_as_soon_as_their_part_is_committed_and_the_others_stay() -> Non
     assert len(run_holders(swarm, 1)) == 2 * MAPS
 
 
-@pytest.mark.parametrize("options", [{"level": FREEING_LEVEL - 1}, {"output_bytes": 2_000}])
-def test_a_job_of_the_previous_release_or_with_little_data_frees_nothing(options: dict[str, int]) -> None:
-    assert len(run_holders(with_first_part(reducing(**options)), 0)) == 2 * MAPS
+def test_a_job_with_little_data_frees_nothing() -> None:
+    assert len(run_holders(with_first_part(reducing(output_bytes=2_000)), 0)) == 2 * MAPS
 
 
 def test_runs_stay_until_their_part_has_all_its_copies() -> None:

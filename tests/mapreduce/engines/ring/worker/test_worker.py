@@ -29,6 +29,7 @@ from mapreduce.engines.protocol.messages import (
 from mapreduce.engines.protocol.record import JobStatus, StageKind
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
+from membership.features import LEVEL
 from membership.view import Member, NodeId, View
 
 ME, LEADER, SUCCESSOR, PLACE = map(NodeId, ("a", "b", "c", "d"))
@@ -85,7 +86,11 @@ def test_the_end_of_a_copy_is_told_to_the_leader_that_ordered_it_alone(reason: s
 
 SPLIT = InputSplit(path="/0", name="0", size_bytes=1, key="/0:0")
 PLAN = JobPlan(
-    name="job", steps=(StepPlan(name="main", splits=(SPLIT,), partitions=1),), split_bytes=100, python="3.11"
+    name="job",
+    steps=(StepPlan(name="main", splits=(SPLIT,), partitions=1),),
+    split_bytes=100,
+    python="3.11",
+    level=LEVEL,
 )
 
 

@@ -42,7 +42,7 @@ def open_run(peer: PlayedPeer, project: bytes = b"/project") -> s.Stock:
     peer.heard.clear()
     peer.copied.clear()
     peer.open_channel()
-    peer.channel.send(s.OpenFolder(SHARE, (b".",), LEVEL, (project,), wants_stock=True))
+    peer.channel.send(s.OpenFolder(SHARE, (b".",), LEVEL, (project,)))
     peer.turn()
     return peer.seen(s.Stock)[0]
 
