@@ -23,7 +23,9 @@ out to be alive, as after a partition.
 
 *The leader's own peer* cannot report its crash. After the job's first takeover, a leader therefore writes the
 tasks that its own peer holds into the record (`JobRecord.on_leader`), and its successor counts them if that
-process has crashed. The write does not delay the tasks; if it comes too late, one crash goes uncounted.
+process has crashed. The write does not delay the tasks; if it comes too late, one crash goes uncounted. It
+may wait for the next commit of winners, but not for the first `PROMPT_NOTES` grants of a leadership: a task
+that has killed the previous leader is among those, and would kill each new one before that commit.
 
 The record keeps `MAX_DEATHS` crashes with `MAX_TASKS` tasks each, the longest-held first.
 """
@@ -52,6 +54,7 @@ __all__ = ["FATAL_DEATHS", "SUSPECT_DEATHS", "PeerDeaths"]
 SUSPECT_DEATHS = 2
 FATAL_DEATHS = 4
 """Or one more than the job's `max_attempts`, if that is higher."""
+PROMPT_NOTES = 8
 MAX_DEATHS = 64
 MAX_TASKS = 128
 MAX_NAMED_TASKS = 4
@@ -70,6 +73,7 @@ class PeerDeaths:
         # What the previous leader and silent workers held, until their processes end or report.
         self._pending = {} if record.on_leader is None else {record.on_leader.node: record.on_leader}
         self._is_successor = bool(record.leader)
+        self._prompt_notes = 0
         self._draining: dict[NodeId, int] = {}
         self.follow_view(view)
 
@@ -158,6 +162,9 @@ class PeerDeaths:
             held = record.on_leader
         if (self._deaths, held) == (record.deaths, record.on_leader):
             return None, False
+        if self._prompt_notes < PROMPT_NOTES and _adds_tasks(held, record.on_leader):
+            self._prompt_notes += 1
+            return NoteDeaths(deaths=self._deaths, on_leader=held), True
         # While winners are waiting, their commit will soon carry the change.
         is_urgent = self._deaths != record.deaths or bool(run.grants.suspects) or not run.ready
         return NoteDeaths(deaths=self._deaths, on_leader=held), is_urgent
@@ -179,6 +186,15 @@ def _held_by(peer: PeerState, run: StageRun) -> PeerDeath | None:
         tasks=tuple(dict.fromkeys(one.task for one in held)),
         running=tuple(dict.fromkeys(one.task for one in isolated if one.phase is Phase.RUNNING)),
     )
+
+
+def _adds_tasks(held: PeerDeath | None, noted: PeerDeath | None) -> bool:
+    """Return whether a process holds a task that the record does not note for it."""
+    if held is None:
+        return False
+    if noted is None or (noted.node, noted.session, noted.stage) != (held.node, held.session, held.stage):
+        return True
+    return not set(held.tasks) <= set(noted.tasks)
 
 
 def _open_tasks(tasks: tuple[int, ...], death: PeerDeath, run: StageRun) -> list[int]:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from mapreduce.engines.protocol import effects as e
+from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.record import JobStatus, StageKind
 from mapreduce.engines.ring.leader.peer_deaths import FATAL_DEATHS, SUSPECT_DEATHS
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.features import said_of_us
 from membership.view import NodeId, Status
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
@@ -20,13 +20,12 @@ class Crashing(FakeSwarm):
     """Task 0 of the job `FATAL` kills its peer, which a service manager starts again."""
 
     def __init__(self, peers: int, *, kind: StageKind = StageKind.MAP, noticed_s: float = 1.0) -> None:
-        super().__init__(peers)
+        super().__init__(peers, gather_window_s=JobsConfig().gather_window_s)
+        self.crash_s = 0.02
         self.deaths = 0
         self.kind = kind
         self.noticed_s = noticed_s
         self.duration = self.start_task
-        for number in range(peers):
-            self.change(number, meta=said_of_us())
 
     def start_task(self, order: e.RunTask, name: NodeId) -> float:
         if order.setup.job == INNOCENT:
@@ -34,7 +33,7 @@ class Crashing(FakeSwarm):
         if order.task or order.setup.kind is not self.kind:
             return 0.05
         peer = self.peers[name]
-        self.after(0.02, lambda: self.crash(int(name[1:])) if peer.is_up else None)
+        self.after(self.crash_s, lambda: self.crash(int(name[1:])) if peer.is_up else None)
         return 1e6
 
     def crash(self, number: int) -> None:
@@ -73,6 +72,26 @@ def test_a_task_that_kills_every_peer_that_runs_it_fails_its_job(peers: int, kin
     assert DEATHS <= swarm.deaths <= DEATHS + peers
 
 
+@pytest.mark.parametrize("tasks", [4, 400])
+@pytest.mark.parametrize("crash_s", [0.02, 0.3])
+def test_a_crash_of_the_leaders_peer_counts_although_winners_wait(tasks: int, crash_s: float) -> None:
+    swarm = Crashing(3)
+    swarm.crash_s = crash_s
+    swarm.submit(plan(tasks))
+    assert swarm.finish(limit_s=120).status is JobStatus.FAILED
+    assert swarm.deaths <= DEATHS + 3
+
+
+def test_after_a_takeover_quick_tasks_are_soon_committed_together_again() -> None:
+    swarm = FakeSwarm(3, gather_window_s=JobsConfig().gather_window_s)
+    swarm.task_s = 0.01
+    job = swarm.submit(plan(900))
+    swarm.run_for(0.1)
+    swarm.lead(job, 1)
+    swarm.commit()
+    assert swarm.proposals < 30
+
+
 def test_a_crash_counts_although_its_leases_expire_before_it_is_noticed() -> None:
     swarm = Crashing(3, noticed_s=8.0)
     swarm.change(0, slots=0)
@@ -105,10 +124,10 @@ def test_graceful_restarts_are_not_counted() -> None:
     swarm.submit(plan(1), job=INNOCENT)
     for _ in range(2 * DEATHS):
         swarm.run_for(2.0)
-        swarm.change(0, meta=(*said_of_us(), (DRAINING, "1")))
+        swarm.change(0, meta=((DRAINING, "1"),))
         swarm.run_for(0.1)
         swarm.peers[node(0)].leaders.clear()
-        swarm.change(0, meta=said_of_us())
+        swarm.change(0, meta=())
         swarm.come_back(0)
     swarm.commit(INNOCENT)
 
