@@ -13,8 +13,7 @@ from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, TapeRows
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.worker.saves import save_number
-from mapreduce.fragments import FailedCall
-from membership.features import said_of_us
+from mapreduce.fragments import FailedCall, Trial
 from membership.view import NodeId
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm
 from tests.mapreduce.fake_swarm import Peer, changed, output_of, plan, plan_with, step
@@ -48,11 +47,9 @@ class SavingSwarm(DividingSwarm):
         self.failures: list[tuple[NodeId, int, int]] = []
         self._divides = divides
         self._runs: dict[int, _Run] = {}
-        for number in range(peers):
-            self.change(number, meta=said_of_us())
 
     def start(self, tasks: int, *, backups: bool = False, max_attempts: int = 3) -> SavingSwarm:
-        main = step("main", tasks, partitions=1, backups=backups)
+        main = step("main", tasks, partitions=1, backups=backups, skip_limit=1)
         self.submit(plan_with(plan(max_attempts=max_attempts), main))
         return self
 
@@ -112,7 +109,9 @@ class SavingSwarm(DividingSwarm):
     def _fail(self, run: _Run, tries: int) -> list[e.WorkerEffect]:
         del run.peer.running[JOB, run.order.attempt]
         failure = Failure(kind=self.failure_kind, message=f"row {run.row} is bad")
-        call = FailedCall(run.row, tries, is_resumable=True, may_skip=self.may_skip)
+        call = FailedCall(run.row, tries, is_resumable=True, may_skip=False)
+        if self.may_skip:  # another row has succeeded just before
+            call = call._replace(may_skip=True, trial=Trial.WITNESSED)
         return run.peer.worker.on_task_failed(JOB, run.order.attempt, failure, self.now, call=call)
 
     def _end(self, run: _Run) -> list[e.WorkerEffect]:

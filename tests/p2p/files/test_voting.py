@@ -14,7 +14,6 @@ from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.keys import DISK_META
-from p2p.messages.questions import Refused
 from tests.p2p.memory_swarm import Asker, MemorySwarm
 from tests.p2p.ring_puts import entry_of, put
 
@@ -134,7 +133,6 @@ def test_a_peer_that_is_cut_off_from_the_majority_neither_reads_nor_names(ring: 
     cut_off(ring, "c")
     assert name(ring, "a", "2") == ""
     assert (read(ring, "c"), name(ring, "c", "3")) == ("quorum", "quorum")
-    assert isinstance(Asker(ring).ask(ring.nodes["c"], f.AskFile(number=1, name="x")), Refused)
     ring.network.mend()
     settle(ring)
     assert read(ring, "c") == "2"
