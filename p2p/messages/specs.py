@@ -75,7 +75,7 @@ def _without_locations(spec: JobSpec) -> JobSpec:
     code = replace(code, job=without_setup(code.job), digest="")
     # Samples follow from the splits, in a way that differs between releases.
     steps = tuple([replace(step, samples=(), spreads_sample=False) for step in spec.plan.steps])
-    return replace(spec, code=code, plan=replace(spec.plan, steps=steps)).with_splits(
+    return replace(spec, code=code, secrets=b"", plan=replace(spec.plan, steps=steps)).with_splits(
         of,
         side_inputs=side_inputs,
         output=None,

@@ -563,6 +563,7 @@ class JobSpec(Struct, frozen=True, kw_only=True, array_like=True):
         params: One packed column holds the parameters' values, in the order of `param_names`.
         side_files: It maps names to contents, which have at most `MAX_SIDE_BYTES` in all.
         items: Splits with the path `ITEMS` read these bytes as their file.
+        secrets: The other fields hold these values, which peers mask; see `spec_secrets`.
     """
 
     plan: JobPlan
@@ -571,6 +572,7 @@ class JobSpec(Struct, frozen=True, kw_only=True, array_like=True):
     params: PackedColumn = field(default_factory=lambda: PackedColumn(form=0, data=b"\x90"))
     side_files: _Files = field(default_factory=dict)
     items: Annotated[bytes, Meta(max_length=MAX_ITEMS_BYTES)] = b""
+    secrets: Annotated[bytes, Meta(max_length=16 << 20)] = b""
 
     def __post_init__(self) -> None:
         size_bytes = sum(map(len, self.side_files.values()))
