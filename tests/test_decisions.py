@@ -89,7 +89,6 @@ _PHRASE = re.compile(r"[a-z:] [a-z]")
 
 # The modules that may look for words which we write too, and why.
 MAY_READ_WORDS = {
-    "mapreduce.errors": "`read_cause`: records of 0.5 have no code",
     "mapreduce.engines.kept.reuse_planning": "the labels of a step's ingredients are stored keys",
     "mapreduce.extensions.calls.call_mapper": "the tag of a status line that carries data",
     "mapreduce.fallback_counts": "the names of its own counters",
