@@ -48,6 +48,7 @@ from msgspec import Meta, MsgspecError, Raw, Struct
 from msgspec.msgpack import Decoder, Encoder
 
 from membership.bounds import MemberId, NodeId, UInt
+from membership.features import LEVEL
 from p2p.errors import MalformedFrame, NotOurFrame, OversizedFrame, UnknownMessage, WrongVersion
 from p2p.messages.roles import Role
 
@@ -63,7 +64,7 @@ __all__ = [
     "speaking_peer",
 ]
 
-PROTOCOL_VERSION = 3  # of the family of releases that talk to each other; also in the heads of transfers
+PROTOCOL_VERSION = LEVEL  # see `p2p.messages.releases`
 MAX_CONTROL_BYTES = 1024 * 1024
 
 _MAGIC = b"RR"

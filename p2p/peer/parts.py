@@ -309,7 +309,6 @@ class EngineParts:
             self.ring_files,
             self._unfinished_jobs,
             self._environment_of,
-            self._has_too_old_peer,
         )
         self.packages = JobPackages(context, self.files, catalogue, self.extent_copies, code)
         self.vetting = JobVetting(
@@ -426,9 +425,6 @@ class EngineParts:
 
     def _environment_of(self, job: str) -> JobEnvironment | None:
         return self.vetting.environment_of(job)
-
-    def _has_too_old_peer(self) -> bool:
-        return self.ring_files.blocks.peers.has_too_old_peer
 
     def _pause(self, news: PauseJob | ResumeJob, now: float) -> None:
         self.queue.perform(self.worker.on_locks(news, now))

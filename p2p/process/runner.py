@@ -3,7 +3,8 @@
 The order matters.  The directory's lock comes first, so that a second peer changes nothing; then the
 keys; then the inboxes, which are bound and have passed their self-test; then our identity is raised on
 disk; only then do others learn of it. `ready` is printed last: when the peer has joined, or its seeds
-have been silent for `JOIN_PATIENCE_S`. Before that, a seed would begin a job without this peer.
+have been silent for `JOIN_PATIENCE_S`. Before that, a seed would begin a job without this peer. Just before
+that line, the data directory is closed to earlier releases.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from p2p.core.ring_clock import RingClock
 from p2p.core.service import Service
 from p2p.errors import NoPeerReached
 from p2p.files.absences import REPAIR_AFTER_META
-from p2p.files.pack_guard import GuardedNames, guarding
+from p2p.files.name_files import NameFiles
 from p2p.messages.keys import ALONE_META, DISK_META
 from p2p.messages.leader_worker import MAX_RECORD_BYTES
 from p2p.messages.questions import AskMembers
@@ -162,7 +163,6 @@ def run_peer(
             sync_directory(directory.path)  # the folders of votes, names and segments may be new
         except OSError as error:
             raise unusable(directory.path, error) from None
-        stack.enter_context(guarding(votes, jobs.parts.ring_files.catalogue.entries, logger.warning))
         stack.callback(jobs.close)
         transport.watch(jobs.fileno())
         services: list[Service] = [
@@ -203,7 +203,9 @@ def run_peer(
         )
 
         def wanted() -> bool:
-            ready.print_if_due(time.monotonic())
+            if ready.is_due(time.monotonic()):
+                directory.mark(Identity(identity.id, swim.me.incarnation, swim.me.session))
+                ready.print()
             return not received and (lifeline is None or not _has_ended(lifeline))
 
         peer.run(time.monotonic, wanted, waited_s, wakeup.drain)
@@ -222,10 +224,12 @@ class ReadyLine:
         self._then_silent = then_silent
         self._is_printed = False
 
-    def print_if_due(self, now: float) -> None:
-        """Call this after each turn."""
-        if self._is_printed or (self._swim.is_joining and now < self._at_latest):
-            return
+    def is_due(self, now: float) -> bool:
+        """Ask this after each turn."""
+        return not self._is_printed and (not self._swim.is_joining or now >= self._at_latest)
+
+    def print(self) -> None:
+        """Print the line."""
         self._is_printed = True
         if self._then_silent:
             silence_stderr()
@@ -308,7 +312,7 @@ def _jobs(
         warn=logger.warning,
         now=time.monotonic(),
         clock=clock,
-        names=GuardedNames(str(directory / "names"), votes, logger.warning),
+        names=NameFiles(str(directory / "names"), logger.warning),
         stopwatch=time.monotonic,
         history=Archive.configured(str(directory / "history"), logger.warning, history_bytes),
     )

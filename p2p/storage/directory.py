@@ -11,7 +11,11 @@ before sending anything, so that a restarted peer overrides all rumours about it
 cut may lose the last of the later updates, but never the file. The stored value is then too low, which
 corrects itself: a peer that learns of a higher incarnation of its own overrides that too.
 
-**Formats.** `node.json` states its format; the default is 1. A later format is rejected and left unchanged.
+**Formats.** `node.json` states its format; the default is 1. A later format is rejected and left unchanged,
+by every release since 0.2. So that number is the *mark* that keeps earlier releases from data that they would
+misread: raise `NODE_FORMAT` whenever there may be such data. A peer writes the mark only when it has started
+well, because until then `up` may have to start the earlier release again. It takes no work before that
+(`p2p.process.runner`).
 
 **Release 0.1.0** kept its votes in `votes` and reads them before names and jobs. They are moved to
 `acceptor`, and a plain file named `votes` prevents that release from starting. It can therefore neither
@@ -48,13 +52,11 @@ __all__ = ["LOCK_FILE", "NODE_FILE", "DataDirectory", "Identity", "newer_format"
 
 LOCK_FILE = "lock"
 NODE_FILE = "node.json"
-NODE_FORMAT = 1
+NODE_FORMAT = 2
 VOTES_DIRECTORY = "acceptor"
 FORMER_VOTES = "votes"
 NOTE_FOR_FORMER = """\
-This data directory belongs to a release of ringreduce later than 0.1.0, which keeps its votes in "acceptor".
-This file keeps 0.1.0 from starting here, where it would delete what it does not understand.
-To go back to 0.1.0, give it another --data; see docs/rings/upgrade.md.
+This file keeps ringreduce 0.1.0 from starting here, where it would delete what it does not understand.
 """
 TEMPORARY_PREFIX = "ringreduce-peer-"
 MAX_LEFTOVERS = 64  # looked at in one start
@@ -85,6 +87,7 @@ class DataDirectory(contextlib.AbstractContextManager["DataDirectory"]):
 
     def __init__(self, path: Path | None) -> None:
         self._temporary = path is None
+        self._format = NODE_FORMAT  # of `node.json`
         self._more: dict[str, Any] = {}  # preserves fields that a later release added to `node.json`
         try:
             if path is None:
@@ -144,6 +147,20 @@ class DataDirectory(contextlib.AbstractContextManager["DataDirectory"]):
             ) from None
         return now
 
+    def mark(self, identity: Identity) -> None:
+        """Keep earlier releases from starting here from now on.
+
+        Raises:
+            DataDirectoryUnusable: the mark cannot be written.
+        """
+        if self._format == NODE_FORMAT:
+            return
+        self._format = NODE_FORMAT
+        try:
+            self.remember(identity)
+        except OSError as error:
+            raise unusable(self.path, error) from None
+
     def remember(self, identity: Identity) -> None:
         """Replace `node.json`, durably.
 
@@ -151,14 +168,14 @@ class DataDirectory(contextlib.AbstractContextManager["DataDirectory"]):
             OSError: it cannot be written.
         """
         own = {"id": identity.id, "incarnation": identity.incarnation, "session": identity.session}
-        write_durably(self.path / NODE_FILE, json.dumps({**self._more, "format": NODE_FORMAT, **own}) + "\n")
+        write_durably(self.path / NODE_FILE, json.dumps({**self._more, "format": self._format, **own}) + "\n")
 
     def _read(self) -> Identity | None:
         path = self.path / NODE_FILE
         try:
             with path.open("rb") as file:
                 content = json.loads(file.read(MAX_FILE_BYTES))
-            if (found := content.get("format", NODE_FORMAT)) > NODE_FORMAT:
+            if (found := content.get("format", 1)) > NODE_FORMAT:
                 raise newer_format(path, found, NODE_FORMAT)
             identity = Identity(NodeId(content["id"]), content["incarnation"], content["session"])
             numbers = (identity.incarnation, identity.session)
@@ -173,6 +190,7 @@ class DataDirectory(contextlib.AbstractContextManager["DataDirectory"]):
                 f"{path} is damaged: restore it, or start a new, empty peer with another --data"
             ) from None
         self._more = content
+        self._format = found
         return identity
 
     def _take_votes_over(self) -> None:

@@ -33,7 +33,6 @@ import random
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from functools import partial
 from math import inf
 from typing import Any
 
@@ -47,7 +46,7 @@ from membership.features import upgrade_advice
 from membership.view import Member
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.job_client import JobClient
-from p2p.client.releases import outwait_upgrade, require_this_release
+from p2p.client.releases import require_this_release
 from p2p.client.sending.environments import PackagesNotThere
 from p2p.client.sending.unfit_peers import UnfitPeers
 from p2p.errors import NoPeerReached, PeerError
@@ -188,12 +187,12 @@ class SubmitClient(JobClient):
             self._early_until = time.monotonic() + EARLY_LINK_S
 
     def check_release(self, on_move: Callable[[Moved], None] | None = None) -> None:
-        """Refuse a ring with an older peer, before anything is sent to it.
+        """Refuse a ring of another release, before anything is sent to it.
 
         A ring that was current when last seen is not asked again: the peer that takes the job checks too.
 
         Raises:
-            UsageError: a peer runs an earlier release.
+            UsageError: the ring runs another release.
             NoPeerReached: no peer answered.
         """
         if self.contact.members and not upgrade_advice(self.contact.members):
@@ -201,7 +200,6 @@ class SubmitClient(JobClient):
         with _turns:
             self._end_early_link()
             members = self._members_of_any_peer(on_move)
-        members = outwait_upgrade(members, partial(self._members_of_any_peer, on_move))
         require_this_release(members, "not submitted")
 
     def _members_of_any_peer(self, on_move: Callable[[Moved], None] | None) -> Sequence[Member]:

@@ -100,7 +100,6 @@ class CodeCache:
         ring: It names the archives.
         unfinished_jobs: It returns the unfinished jobs that have a spec here.
         environment_of: It reads what a job needs, and returns None if that is not known.
-        has_too_old_peer: It tells whether some member is too old (`membership.features`).
     """
 
     _files: JobFiles
@@ -108,7 +107,6 @@ class CodeCache:
     _ring: RingArchives
     _unfinished_jobs: Callable[[], Iterable[str]]
     _environment_of: Callable[[str], JobEnvironment | None]
-    _has_too_old_peer: Callable[[], bool]
 
     def __post_init__(self) -> None:
         self._folders: dict[_Folder, _Facts] = {}
@@ -277,7 +275,7 @@ class CodeCache:
 
     @property
     def _knows_leases(self) -> bool:
-        if self._ring.is_behind or self._has_too_old_peer():
+        if self._ring.is_behind:
             return False
         return self._reviewed_at >= self._began_at + self._listens_s
 

@@ -50,7 +50,6 @@ from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import JobPlan, job_id_of
 from mapreduce.system.failpoints import failpoint
 from membership.consensus.register import AcceptorId, Group, Record
-from membership.features import LEVEL, upgrade_advice
 from membership.view import NodeId, View
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -154,7 +153,7 @@ class JobSubmissions(JobPart):
         if (answer := self._answer_if_known(job, digest, packed)) is not None:
             self._tell_client(client, answer)
             return
-        if (answer := self._refusal_by_ring(submit, job, spec.plan)) is not None:
+        if (answer := self._refusal_by_ring(submit, job)) is not None:
             self._tell_client(client, answer)
             return
         if not self._vetting.reserve(job, digest, submit.nonce, now):
@@ -171,11 +170,9 @@ class JobSubmissions(JobPart):
             return Submitted(number=0, job=job, reason=SubmitReason.TAKEN, text=id_taken(job))
         return Submitted(number=0, job=job, members=members)
 
-    def _refusal_by_ring(self, submit: q.Submit, job: str, plan: JobPlan) -> Submitted | None:
-        """Return a refusal if the peers' releases do not fit the job, or its chosen id cannot be checked."""
+    def _refusal_by_ring(self, submit: q.Submit, job: str) -> Submitted | None:
+        """Return a refusal if the job's chosen id cannot be checked."""
         view = self._context.view
-        if not submit.group and (text := _refusal_by_release(plan, view)):
-            return Submitted(number=0, job=job, reason=SubmitReason.SPEC, text=text)
         if submit.job and (text := chosen_ids.refusal(self._context.swim.me, view, self._known())):
             return Submitted(number=0, job=job, reason=SubmitReason.QUORUM, text=text)
         return None
@@ -279,13 +276,6 @@ def _is_repeated(submit: q.Submit, digest: str, under_way: Submission) -> bool:
     """Return whether a request only repeats one in progress."""
     asks_for_birth = bool(submit.group) and not under_way.is_being_born
     return under_way.digest == digest and not asks_for_birth
-
-
-def _refusal_by_release(plan: JobPlan, view: View) -> str:
-    """Apply the rule of `membership.features` before any peer is asked: an older one could not answer."""
-    if plan.share and plan.level < LEVEL:
-        return "share needs the same release on the client and on all peers: upgrade ringreduce on the client"
-    return upgrade_advice(view, plan.level)
 
 
 @dataclass(slots=True)

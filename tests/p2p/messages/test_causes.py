@@ -23,7 +23,13 @@ def test_a_stored_failure_without_a_cause_is_taken_for_any_other() -> None:
 def test_a_stated_cause_overrules_the_words() -> None:
     quoted = Failure(kind="UserCode", message="ValueError: the peer's disk is full", stated_cause=Cause.OTHER)
     assert not is_for_lack_of_room(quoted)
-    assert is_for_lack_of_room(Failure(kind="InputGone", message="reworded", stated_cause=Cause.NO_ROOM))
+    assert is_for_lack_of_room(
+        Failure(
+            kind="InputGone",
+            message="only ringreduce 0.7 or later brings the script's files home",
+            stated_cause=Cause.NO_ROOM,
+        )
+    )
 
 
 def test_a_cause_of_a_later_release_is_taken_for_any_other() -> None:
@@ -39,7 +45,7 @@ def test_the_words_that_stored_failures_and_other_releases_rely_on_stay() -> Non
 @pytest.mark.parametrize(
     "before", [[], [["failed", b"attach", "exit code 1"]], [["failed", b"attach", ""], b"x"]]
 )
-def test_attach_knows_the_row_for_older_clients_by_its_place(before: list[Any]) -> None:
+def test_attach_knows_the_row_for_older_clients_by_its_text(before: list[Any]) -> None:
     changes = [["changes", b"1"], ["changes", b"2"], b"content"]
     rows = [*before, ["failed", b"attach", "reworded"], *changes]
     assert list(without_upgrade_row(iter(rows))) == [*before, *changes]

@@ -11,7 +11,6 @@ there were. Each change names its *base*, the state of the path at the start (`p
 ==========================  ==================================================================
 rows, in this order         hold
 ==========================  ==================================================================
-`NEEDS_UPGRADE`             a failure for clients before 0.7, which would ignore the rest
 `("changes", bytes)` …      some `Change`s, sorted by path
 `bytes` …                   the content of each file among them, in pieces of `PIECE_BYTES`
 ==========================  ==================================================================
@@ -47,12 +46,12 @@ from mapreduce.system.sharing.paths import relative_to, with_parents
 from membership.bounds import UInt
 from p2p.messages.shares import ABSENT, FOLDER, Link, Mode, RelativePath
 
-__all__ = ["NEEDS_UPGRADE", "Change", "Start", "changes_in", "without_upgrade_row"]
+__all__ = ["Change", "Start", "changes_in", "without_upgrade_row"]
 
 PIECE_BYTES = 1 << 20
 CHANGES_PER_ROW = 1_000
-# Stored results have this row, and clients drop it by its place. Without it they could drop a real failure.
-NEEDS_UPGRADE = ("failed", b"attach", "only ringreduce 0.7 or later brings the script's files home")
+# Results of 0.7 to 0.14 have this row before their changes.
+_UPGRADE_ROW = ("failed", b"attach", "only ringreduce 0.7 or later brings the script's files home")
 _FS_IOC_GETVERSION = 0x80087601
 
 
@@ -91,22 +90,8 @@ class Change(Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unkno
 
 
 def without_upgrade_row(rows: Iterator[Any]) -> Iterator[Any]:
-    """Yield a result's rows without `NEEDS_UPGRADE`, which is the failure right before the first changes."""
-    held: list[Any] = []  # the previous row, if it may be that one
-    for row in rows:
-        match row:
-            case "changes", _:
-                yield row
-                yield from rows
-                return
-            case "failed", b"attach", _:  # a script may have this name too
-                yield from held
-                held = [row]
-            case _:
-                yield from held
-                held = []
-                yield row
-    yield from held
+    """Return a result's rows without the false failure that earlier releases have stored."""
+    return (row for row in rows if not (isinstance(row, list | tuple) and tuple(row) == _UPGRADE_ROW))
 
 
 def changes_in(data: bytes) -> list[Change]:
@@ -158,8 +143,6 @@ class Start:
         changes = {name: change for name, change in found.items() if change is not None}
         self._note_hard_links(changes, now)
         self._note_moves(changes)
-        if changes:
-            yield NEEDS_UPGRADE
         listed = list(changes.values())
         for first in range(0, len(listed), CHANGES_PER_ROW):
             yield "changes", msgpack.encode(listed[first : first + CHANGES_PER_ROW])

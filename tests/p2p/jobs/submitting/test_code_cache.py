@@ -43,7 +43,6 @@ class Peer:
         self.store = Store(str(directory / "segments"), low_free_bytes=0, cache_bytes=bound_bytes, syncs=None)
         self.catalogue = Catalogue(Entry(name=archive_name(one, ANY), version=1, file=one) for one in ages_s)
         self.is_behind = False
-        self.has_too_old_peer = False
         self.jobs: dict[str, JobEnvironment | None] = {}
         self.withdrawn: set[str] = set()
         self.leased: set[str] = set()
@@ -52,9 +51,7 @@ class Peer:
             os.utime(directory / "packages" / key_of(digest), (0, time.time() - age_s))
             self.store.put(digest, FILE_STAGE, 0, 1, b"block")
         fake: Any = self
-        self.cache = CodeCache(
-            fake, self.store, fake, self.jobs.keys, self.jobs.get, lambda: self.has_too_old_peer
-        )
+        self.cache = CodeCache(fake, self.store, fake, self.jobs.keys, self.jobs.get)
 
     def get(self, _job: str) -> None:
         """No job has been opened."""
@@ -99,15 +96,6 @@ def test_the_parcel_of_an_unfinished_job_stays_and_its_archive_is_leased(tmp_pat
     peer = Peer(tmp_path, {OLD: 900, NEWER: 600}, 1)
     peer.jobs["job"] = JobEnvironment(parcels=(OLD,))
     assert (peer.after_review(), peer.withdrawn, peer.leased) == ({OLD}, {NEWER}, {OLD})
-
-
-def test_no_archive_goes_beside_a_peer_that_leases_none(tmp_path: Path) -> None:
-    peer = Peer(tmp_path, {OLD: 900}, 1 << 30)
-    for has_too_old_peer in (True, False):
-        peer.has_too_old_peer = has_too_old_peer
-        peer.after_review()
-        peer.store.make_room(1 << 60)
-        assert peer.store.holds(OLD, FILE_STAGE, 1) is peer.has_too_old_peer
 
 
 def test_nothing_goes_for_room_while_the_peer_may_not_know_what_jobs_need(tmp_path: Path) -> None:
