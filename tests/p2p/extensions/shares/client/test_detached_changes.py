@@ -59,7 +59,6 @@ class Run:
 @pytest.fixture
 def run(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(os, "sync", lambda: None)
     forget_warnings()
     return Run(tmp_path, {"a": "old a", "b": "old b", "in/x": "old x", "../data/d": "old d"})
 
@@ -525,3 +524,18 @@ def test_on_a_tight_disk_deletions_make_room_for_the_files(run, monkeypatch):
     monkeypatch.setattr(writing.StagedFile, "write", store_if_it_fits)
     assert run.attach() == 0
     assert tree(run.home) == tree(run.life)
+
+
+def test_the_ring_is_told_only_when_all_changes_are_on_the_disk(run, monkeypatch):
+    run.start(".")
+    write(run.life / "in/new", "made")
+    events = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: events.append(os.fstat(descriptor).st_ino))
+    options = FollowOptions(where=WHERE)
+    run.home.rename(run.home.with_name("away"))
+    assert deliver_detached(JOB, run.rows(), options, lambda: events.append("told")) == 1
+    run.home.with_name("away").rename(run.home)
+    assert deliver_detached(JOB, run.rows(), options, lambda: events.append("told")) == 0
+    assert {(run.home / name).stat().st_ino for name in ("in", "in/new")} <= set(
+        events[: events.index("told")]
+    )

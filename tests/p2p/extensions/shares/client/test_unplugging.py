@@ -36,7 +36,6 @@ def test_a_harvest_stops_and_says_why_when_its_disk_goes_midway(tmp_path, mounts
 
 def test_attach_asks_for_the_disk_that_holds_the_project(tmp_path, mounts, monkeypatch, capfd):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(os, "sync", lambda: None)
     run = Run(tmp_path, {"a": "old"})
     point = run.home.parent
     mounts.show(point)
