@@ -6,6 +6,9 @@ should not import what only a submission needs.
 
 from __future__ import annotations
 
+import os
+import sys
+
 import mapreduce  # noqa: F401 - it lets the old names of modules lead to them
 
 # ruff: noqa: F405 - `__all__` also names the errors
@@ -24,8 +27,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.submit_client import InputsNotThere, PerhapsSubmitted, SubmissionRefused
     from p2p.client.swarm import Swarm
     from p2p.errors import *  # noqa: F403
-
-NOT_ON_WINDOWS = "ringreduce does not run on Windows itself: install and run it in WSL (wsl --install)"
 
 __all__ = [
     "AddressInUse",
@@ -90,6 +91,16 @@ _HOMES = {
     "client.sending.submit_client": "InputsNotThere PerhapsSubmitted SubmissionRefused",
     "client.swarm": "Swarm",
 }
+
+
+def reason_not_to_start() -> str:
+    """Return why neither the command nor the package `ringreduce` works here; "" if they do."""
+    if sys.platform == "win32":
+        return "ringreduce does not run on Windows itself: install and run it in WSL (wsl --install)"
+    if os.environ.get("RINGREDUCE_COMPAT"):  # ignoring it would delete files that it was set to keep
+        return "RINGREDUCE_COMPAT is no longer supported: take the steps in docs/changelog.md, and unset it"
+    return ""
+
 
 if not TYPE_CHECKING:  # so that type checkers find a misspelt name
 

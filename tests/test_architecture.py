@@ -370,8 +370,6 @@ def test_pure_modules_do_not_import_the_shell() -> None:
         )
         if module.startswith(converts):
             harmless.add("mapreduce.system.warning_lines")  # only a conversion knows what it loses
-        if module == "mapreduce.records.columns.plain_rows":
-            harmless.add("mapreduce.system.compatibility")  # the setting is part of the job
         if module == "mapreduce.packing.user_code.state.bytecode":
             harmless.add("mapreduce.packing.user_code.state.kept_analyses")  # it gives what a call would
         is_shell = found.module in SHELL and found.module not in harmless and not found.for_types

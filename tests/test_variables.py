@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import click
+import pytest
 
 from mapreduce.interfaces.cli.settings import environment_variable
 from p2p.cli import COMMANDS, cli
@@ -29,6 +33,7 @@ INTERNAL = {
     "RINGREDUCE_TRIAL",
     "RINGREDUCE_TURNSTILE",
 }
+REFUSED = "RINGREDUCE_COMPAT"
 
 
 def named_in_source() -> set[str]:
@@ -50,7 +55,7 @@ def variables_of(option: click.Option) -> list[str]:
 
 
 def test_the_page_has_each_variable_that_the_source_names() -> None:
-    assert named_in_source() - INTERNAL - set(VARIABLE.findall(PAGE)) == set()
+    assert named_in_source() - INTERNAL - {REFUSED} - set(VARIABLE.findall(PAGE)) == set()
 
 
 def test_the_page_names_no_variable_that_nothing_reads() -> None:
@@ -64,3 +69,15 @@ def test_the_page_names_each_option_whose_variable_does_not_follow_from_its_flag
         if variables_of(option) != [environment_variable(flag.removeprefix("--"))]:
             assert re.search(rf"{flag}`", PAGE), flag
             assert set(variables_of(option)) <= set(VARIABLE.findall(PAGE))
+
+
+@pytest.mark.parametrize(
+    ("program", "code"), [("from p2p.cli import main; main()", 2), ("import ringreduce", 1)]
+)
+def test_asking_for_the_answers_of_an_earlier_release_is_refused(program: str, code: int) -> None:
+    environment = {**os.environ, REFUSED: "0.5"}
+    ended = subprocess.run(
+        [sys.executable, "-c", program], env=environment, capture_output=True, text=True, check=False
+    )
+    assert ended.returncode == code
+    assert f"{REFUSED} is no longer supported" in ended.stderr.splitlines()[-1]

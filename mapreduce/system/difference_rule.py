@@ -14,8 +14,7 @@ later                                    `catching` collects it. The pool goes o
 later, and the pool cannot fall back     The pool stops. Its unfinished calls raise `ShareFailed`, and so
                                          does its end (`mapreduce.system.sharing.share_errors`).
 later, but a right program may meet it   It is a warning. A guess must neither repeat calls nor fail them.
-without the stand-in, or with            It is a warning.
-`RINGREDUCE_COMPAT=0.6`
+without the stand-in                     It is a warning.
 =======================================  ==================================================================
 
 A difference concerns what the user's own code reads or sets. What a library does for itself is none, and
@@ -47,7 +46,6 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
 
-from mapreduce.system.compatibility import only_warns_of_differences
 from mapreduce.system.machine import current_directory
 from mapreduce.system.next_command import Options, command_with, ending_with, without_ring
 from mapreduce.system.warning_lines import warn
@@ -58,7 +56,6 @@ __all__ = [
     "command_for",
     "fail",
     "has_stand_in",
-    "is_in_force",
     "is_of_this_run",
     "note_stand_in",
     "pass_on",
@@ -130,18 +127,13 @@ def project() -> str:
 
 
 def has_stand_in() -> bool:
-    """Whether this process runs under the stand-in."""
+    """Whether this process runs under the stand-in, where a difference is more than a warning."""
     return bool(_Process.stand_in_since_s)
 
 
 def is_of_this_run(changed_at_s: float) -> bool:
     """Whether a time is after the start of the stand-in."""
     return has_stand_in() and changed_at_s >= _Process.stand_in_since_s
-
-
-def is_in_force() -> bool:
-    """Whether a difference is more than a warning."""
-    return has_stand_in() and not only_warns_of_differences()
 
 
 def pass_on(marks: dict[str, str]) -> None:
@@ -166,9 +158,9 @@ def trial() -> Iterator[list[Difference]]:
 
 @contextmanager
 def catching() -> Iterator[list[Difference]]:
-    """Collect this thread's differences while the rule is in force. The caller must mend or `report` them."""
+    """Collect this thread's differences under the stand-in. The caller must mend or `report` them."""
     caught: list[Difference] = []
-    token = _caught.set(caught if is_in_force() else None)
+    token = _caught.set(caught if has_stand_in() else None)
     try:
         yield caught
     finally:
@@ -208,7 +200,7 @@ def report(difference: Difference) -> None:
         _Process.passed_on[difference.text] = REPORTED
     elif (caught := _caught.get()) is not None:
         caught.append(difference)
-    elif is_in_force() and not difference.may_be_harmless:
+    elif has_stand_in() and not difference.may_be_harmless:
         fail(difference)
     else:
         warn(difference.text, kind=difference.kind)
@@ -218,7 +210,7 @@ def report_prevented(difference: Difference) -> None:
     """Take harm that was prevented. It keeps a pool from the ring, but fails none that is there."""
     if _Process.passed_on is not None:
         _Process.passed_on[difference.text] = PREVENTED
-    elif is_in_force() and _trials:
+    elif has_stand_in() and _trials:
         report_early(difference)
     else:
         warn(difference.text, kind=difference.kind)

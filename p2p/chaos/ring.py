@@ -22,7 +22,7 @@ __all__ = ["ChaosRing"]
 
 # Settings that say what this machine is, and not which ring its peer serves.
 _OF_THE_MACHINE = frozenset(
-    [MARK, *(f"RINGREDUCE_{name}" for name in ("COMPAT", "HAS", "MEMORY", "PURE_PYTHON", "SLOTS"))]
+    [MARK, *(f"RINGREDUCE_{name}" for name in ("HAS", "MEMORY", "PURE_PYTHON", "SLOTS"))]
 )
 
 

@@ -10,7 +10,7 @@ import gc
 import sys
 
 from mapreduce.system.interrupts import end_at_once, end_undisturbed
-from p2p import NOT_ON_WINDOWS
+from p2p import reason_not_to_start
 from p2p.cli import extensions
 
 TYPE_CHECKING = False  # `typing` is slow to import
@@ -71,8 +71,8 @@ COMMANDS = {
 
 def main() -> None:
     """Run the command line as a process; never returns."""
-    if sys.platform == "win32":
-        print(f"error: {NOT_ON_WINDOWS}", file=sys.stderr)
+    if refusal := reason_not_to_start():
+        print(f"error: {refusal}", file=sys.stderr)
         sys.exit(2)
     end_at_once()
     if sys.argv[1:2] in (["python"], ["run"], ["submit"]):

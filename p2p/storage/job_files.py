@@ -272,7 +272,7 @@ def _session_of(spec: JobSpec, packages: str) -> str:
     code = spec.code
     environment = spec.code.environment
     files = code.files, code.file, code.root, environment.parcels, environment.places, packages
-    settings = environment.variables, environment.zone, environment.zone_rules, environment.compat
+    settings = environment.variables, environment.zone, environment.zone_rules
     state = spec.plan.session, spec.plan.share, files, settings
     return f"session-{blake2b(encode(state), digest_size=16).hexdigest()}"
 

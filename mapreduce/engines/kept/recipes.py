@@ -21,7 +21,6 @@ from mapreduce.packing.user_code.inherited.preamble import directory_in, setup_i
 from mapreduce.packing.user_code.inherited.warning_filters import present_filters
 from mapreduce.plan import OWN_SIDE_FILE, lineage
 from mapreduce.records.inputs.local_files import absolute
-from mapreduce.system.compatibility import COMPAT_VARIABLE, requested_release
 from mapreduce.system.exclusions import Exclusions
 from membership.features import RELEASE
 
@@ -136,7 +135,6 @@ def _locked_packages(code: Code | None) -> str:
 def _optional_settings(code: Code | None) -> dict[str, object]:
     """Return only those that are set, so that stored keys without them stay valid."""
     settings = {
-        COMPAT_VARIABLE: requested_release(),
         "the setting exclude": Exclusions().patterns,  # it decides which files tasks find
         "the option share": code is not None and shared_in(code.job) is not None,
         **_shared_surroundings(code),

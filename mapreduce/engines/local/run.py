@@ -51,7 +51,6 @@ from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.reports.report.job_report import check_reports, is_page, tell_retried_calls, write_report
 from mapreduce.reports.report.result import Result
-from mapreduce.system.compatibility import requested_release
 from mapreduce.system.machine import (
     warn_if_memory_is_not_enforced,
 )
@@ -93,7 +92,6 @@ def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Re
 
 
 def _check_request(job: Job, inputs: Sequence[str], options: RunOptions) -> None:
-    requested_release()  # refuses an unknown value before any task runs
     if options["records"] is None:
         job.check_inputs()
     check_combination(options, has_inputs=bool(inputs))

@@ -172,7 +172,7 @@ class Runner:
             self.untracked = Deferred(_leave_blocks)
         self.definitions = definitions
         self.initializer = initializer
-        if difference_rule.is_in_force():
+        if difference_rule.has_stand_in():
             self.watches_paths = self.may_come_home = True
             self._has_initializer = bool(initializer)
         written = (one for one in copyreg.dispatch_table.items() if isinstance(one[1], FunctionType))

@@ -40,7 +40,7 @@ _repeating_pools = count()
 def open_fallback(calls: Calls, request: PoolRequest, rehearsal: Rehearsal, workers: FallbackWorkers) -> bool:
     """Let a pool fall back, after its first look. Return False if the engine or the settings allow none."""
     is_direct_on_ring = calls.packer.stores_globals and not calls._session.engine.is_local
-    if not is_direct_on_ring or not rule.is_in_force():
+    if not is_direct_on_ring or not rule.has_stand_in():
         return False
     calls._dispatcher.fallback = _Fallback(calls, request, rehearsal, workers)
     return True

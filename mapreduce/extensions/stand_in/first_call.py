@@ -131,7 +131,7 @@ def _ask_worker(
         if request.initializer is not None:
             counters.remember()
 
-    looks_around = rule.is_in_force()
+    looks_around = rule.has_stand_in()
     noted = script_folders.noted(map(_unwrapped, filter(callable, call.values)))
     folders = {os.path.join(folder.spelt, os.curdir): folder for folder in noted}
     trial_call, inherited = _look_for(request, call, folders) if looks_around else ((int,), set())
@@ -261,7 +261,7 @@ def _listed(paths: list[str]) -> str:
 def _missed_at_import(error: Exception) -> list[Difference]:
     """A worker that cannot load the program sends no notices, only the text of its error."""
     paths = list(filter(is_users_data, dict.fromkeys(_MISSED_AT_IMPORT.findall(str(error)))))
-    if not paths or not rule.is_in_force():
+    if not paths or not rule.has_stand_in():
         return []
     return [of_missed_paths(paths, f"its modules need {_listed(paths)} at import, which the workers lack")]
 

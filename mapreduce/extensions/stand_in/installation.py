@@ -19,7 +19,6 @@ from mapreduce.extensions.stand_in import import_variables, script_folders
 from mapreduce.interfaces.sessions import default_engine
 from mapreduce.packing.user_code import held_sources
 from mapreduce.system import difference_rule, line_starts, next_command
-from mapreduce.system.compatibility import COMPAT_VARIABLE
 from mapreduce.system.exclusions import hold_exclusions
 from mapreduce.system.import_hooks import after_import
 from mapreduce.system.next_command import Options
@@ -134,8 +133,7 @@ def install_for_script(
     """
     next_command.remember(command_start)
     _activate(Installation(options), watches_folders=not is_detached)
-    if not os.environ.get(COMPAT_VARIABLE):
-        held_sources.watch()
+    held_sources.watch()
     atexit.register(_mention_if_unused)
 
 

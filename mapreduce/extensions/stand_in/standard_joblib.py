@@ -26,7 +26,7 @@ from mapreduce.extensions.stand_in.wrapping import (
     say_runs_here,
     wrap_method,
 )
-from mapreduce.system.difference_rule import is_in_force
+from mapreduce.system.difference_rule import has_stand_in
 
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.departure import OnEnd
@@ -153,12 +153,12 @@ class _StandIn:
         elif executor is not None:
             executor._calls._dispatcher.fallback = None  # the next `Parallel` brings its own
         self.forward(standard)
-        if executor is not None and is_in_force():
+        if executor is not None and has_stand_in():
             executor._session.lazy_share.failures.end_block(sys.exc_info()[0])
 
     def abort_everything(self, standard: Any, ensure_ready: bool = True) -> None:
         if self._ring is None or not self._has_fallen_back():
-            if self._ring is not None and is_in_force():
+            if self._ring is not None and has_stand_in():
                 self._is_decided = False  # a new executor needs its own first look and fallback
             self.forward(standard, ensure_ready=ensure_ready)
             return

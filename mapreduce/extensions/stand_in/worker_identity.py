@@ -12,7 +12,6 @@ from mapreduce.extensions.calls.intake import Calls
 from mapreduce.packing.user_code.revised.revisions import own_hash_seed
 from mapreduce.packing.user_code.state.bytecode import uses_of
 from mapreduce.packing.user_code.state.reach import Reach
-from mapreduce.system.compatibility import only_warns_of_differences
 
 __all__ = ["count_workers_if_told_apart", "needs_unknown_hashes"]
 
@@ -32,7 +31,7 @@ def _count_workers(reference: ref[Calls], asked: int) -> None:
 
 def needs_unknown_hashes(found: Reach) -> bool:
     """Whether the code calls `hash`, though no worker can get this process's seed. `__hash__` is harmless."""
-    if own_hash_seed() is not None or only_warns_of_differences():
+    if own_hash_seed() is not None:
         return False
     functions = (
         one for one in found.functions if one.__name__ != "__hash__" and "hash" not in one.__globals__

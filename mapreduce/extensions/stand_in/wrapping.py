@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.extensions.stand_in.installation import current_installation
 from mapreduce.interfaces.sessions.default_engine import HERE
-from mapreduce.system.difference_rule import command_for, is_in_force
+from mapreduce.system.difference_rule import command_for, has_stand_in
 from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ def is_too_late() -> bool:
 def may_fall_back() -> bool:
     """Whether a new pool might need its standard workers later. It errs towards yes."""
     installation = current_installation()
-    return installation is not None and installation._options["on"] != HERE and is_in_force()
+    return installation is not None and installation._options["on"] != HERE and has_stand_in()
 
 
 @contextmanager

@@ -18,7 +18,6 @@ from mapreduce.packing.specs.spec import MAX_IMPORTS, MAX_PINS, WITH_IMPORTS, Jo
 from mapreduce.packing.user_code.environment import Environment, own_zone, zone_rules
 from mapreduce.packing.user_code.versions import PYTHON, own_platform, own_processor
 from mapreduce.packing.user_code.whose_code import places_of
-from mapreduce.system.compatibility import requested_release
 
 __all__ = [
     "described",
@@ -59,7 +58,6 @@ def described(environment: Environment, modules: Iterable[str]) -> JobEnvironmen
         pins=pins if len(pins) <= MAX_PINS else (),
         system=system if digest else "",
         imports=tuple(versions.items())[:MAX_IMPORTS],
-        compat=requested_release(),
     )
 
 
@@ -69,17 +67,17 @@ def packed_variables(variables: Mapping[str, str]) -> bytes:
 
 
 def parts_of(environment: JobEnvironment) -> tuple[bytes, ...]:
-    """Return what the digest of a job's code covers; nothing if any release can run the job."""
+    """Return what the digest of a job's code covers; nothing if the job brings no environment."""
     parts = environment.variables, environment.packages.encode()
     digests = [*(one.digest for one in environment.installed), *environment.parcels]
-    digests += filter(None, [environment.compiled_for, environment.compat])
+    digests += filter(None, [environment.compiled_for])
     more = [" ".join(digests).encode()] if digests else []
     return (b"\0environment", *parts, *more) if any(parts) or more else ()
 
 
 def name_of(environment: JobEnvironment) -> str:
     """Return the name of all that a job brings beside its spec, for its plan; "" if that is nothing."""
-    if not (environment.installed or environment.parcels or environment.compiled_for or environment.compat):
+    if not (environment.installed or environment.parcels or environment.compiled_for):
         return environment.packages
     return blake2b(b" ".join(parts_of(environment)[2:]), digest_size=16).hexdigest() + WITH_IMPORTS
 
@@ -131,9 +129,7 @@ def opened(environment: JobEnvironment, zone_path: str, packages: str) -> Enviro
         zone = f":{zone_path}"
     pairs = (os.fsdecode(text).partition("=") for text in environment.variables.split(b"\0"))
     variables = tuple([(name, value) for name, _, value in pairs if name])
-    return Environment(
-        variables, zone.replace("\0", ""), packages=packages, is_elsewhere=True, compat=environment.compat
-    )
+    return Environment(variables, zone.replace("\0", ""), packages=packages, is_elsewhere=True)
 
 
 def differences(environment: JobEnvironment, packages: str, known: Iterable[str] = ()) -> str:

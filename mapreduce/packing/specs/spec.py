@@ -515,7 +515,7 @@ class JobEnvironment(Struct, frozen=True, kw_only=True, array_like=True):
         places: It has the submitter's directory of each own top-level module that is not beside the job.
         compiled_for: It names the submitter's system and processor, if the job imports compiled modules from
             `places`.
-        compat: This is the submitter's `RINGREDUCE_COMPAT`.
+        compat: It is unused. Stored specs have this slot.
     """
 
     variables: Annotated[bytes, Meta(max_length=128 << 10)] = b""

@@ -29,7 +29,6 @@ from typing import Any, NamedTuple
 from mapreduce.errors import JobDefinitionError, JobError, UsageError
 from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 from mapreduce.packing.user_code.held_sources import script_content
-from mapreduce.system.compatibility import COMPAT_VARIABLE
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.warning_lines import warn
 
@@ -65,7 +64,6 @@ class Environment(NamedTuple):
         block: It holds the TOML text of the job file's PEP 723 block, or is "".
         packages: The job's packages are in this directory. It is "" if the installed ones serve.
         is_elsewhere: The job was sent here, perhaps from another machine.
-        compat: If the job was sent, this is the submitter's `RINGREDUCE_COMPAT`.
     """
 
     variables: tuple[tuple[str, str], ...] = ()
@@ -73,7 +71,6 @@ class Environment(NamedTuple):
     block: str = ""
     packages: str = ""
     is_elsewhere: bool = False
-    compat: str = ""
 
     def __repr__(self) -> str:
         return f"<Environment with {[name for name, _ in self.variables]}, packages={self.packages!r}>"
@@ -149,8 +146,6 @@ def variables_set(given: Any) -> Iterator[None]:
 
 def enter(environment: Environment) -> None:
     """Give this process a job's environment for good."""
-    if environment.is_elsewhere:
-        _set({COMPAT_VARIABLE: environment.compat or None})
     variables = {"TZ": environment.zone} if environment.zone else {}
     variables.update(environment.variables)
     if OWN_DEVICES_VARIABLE in os.environ:

@@ -13,7 +13,6 @@ from mapreduce.records import compiled
 from mapreduce.records.shuffle.run_format import ROWS_CODEC
 from mapreduce.records.values.columns import pack_column, short_repr, unpack_column
 from mapreduce.records.values.kinds import OtherRow
-from mapreduce.system.compatibility import answers_as_0_3
 from mapreduce.system.spelling import closest
 
 Names = tuple[str, ...]
@@ -104,7 +103,7 @@ def row_of(record: Any) -> Row:
         return record
     if hasattr(record, "_asdict"):
         return dict(record._asdict())
-    if hasattr(type(record), "__dataclass_fields__") and not answers_as_0_3():
+    if hasattr(type(record), "__dataclass_fields__"):
         return {field.name: getattr(record, field.name) for field in fields(record)}
     if hasattr(type(record), "model_dump"):  # pydantic
         return row_of(record.model_dump())

@@ -68,7 +68,6 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
     present = {notice.kind for notice in notices}
     rules = Rules(
         rule.has_stand_in(),
-        rule.is_in_force(),
         kinds.STRICT in present,
         kinds.UNEDITED in present,
         began_at_s=began_at_s,
@@ -81,7 +80,7 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0) -> None:
     own = [*_reported(notices), *(_difference_of(one) for one in others if one.weight > Weight.REMARK)]
     for text in _warnings(notices, rule.PREVENTED):
         rule.report_prevented(Difference(text))
-    if kinds.EARLY in present and rule.is_in_force():
+    if kinds.EARLY in present and rule.has_stand_in():
         _report_early(files, own)
         return
     for text in _warnings(notices, ""):
@@ -120,10 +119,10 @@ def _missed_dotenv(notices: list[Notice]) -> list[Notice]:
 
 def _is_lack(verdict: Verdict) -> bool:
     if verdict.notice.kind == kinds.LIBRARY_VARIABLE:
-        return rule.is_in_force()
+        return rule.has_stand_in()
     if verdict.weight is not Weight.DIFFERENCE:
         return False
-    is_of_variable = verdict.finding is Finding.VARIABLE and rule.is_in_force()
+    is_of_variable = verdict.finding is Finding.VARIABLE and rule.has_stand_in()
     return is_of_variable or verdict.finding in (Finding.MISSED, Finding.OTHER)
 
 

@@ -85,7 +85,7 @@ class Rules(NamedTuple):
     """How the code was started.
 
     Attributes:
-        has_stand_in, is_in_force: See the functions of these names in `mapreduce.system.difference_rule`.
+        has_stand_in: See the function of this name in `mapreduce.system.difference_rule`.
         is_strict: See `SharedPaths.is_strict`.
         is_unedited: The code was written for one machine: it is neither a task, nor a call of a pool that was
             written for peers.
@@ -94,7 +94,6 @@ class Rules(NamedTuple):
     """
 
     has_stand_in: bool = False
-    is_in_force: bool = False
     is_strict: bool = False
     is_unedited: bool = False
     is_detached: bool = False
@@ -184,7 +183,7 @@ def _of_reading(notice: Notice, machine: Machine, rules: Rules) -> Verdict | Non
         weight = Weight.REMARK
     elif not isabs(path):
         weight = Weight.DIFFERENCE
-    elif not rules.is_in_force or machine.is_in_cache(path):
+    elif not rules.has_stand_in or machine.is_in_cache(path):
         weight = Weight.REMARK
     else:  # the code may only ask what its machine has installed
         weight = Weight.DIFFERENCE if _is_data(path, machine) else Weight.DOUBT
@@ -226,7 +225,7 @@ def _of_spelling(notice: Notice, machine: Machine, rules: Rules) -> Verdict | No
 def _of_naming(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     """Judge a path in a command line, or in the values of a call."""
     path = notice.subject
-    weight = _if_in_force(Weight.DOUBT if notice.kind == kinds.MENTIONED else Weight.DIFFERENCE, rules)
+    weight = _if_stand_in(Weight.DOUBT if notice.kind == kinds.MENTIONED else Weight.DIFFERENCE, rules)
     if _is_found(notice):  # the program has written it
         is_lost = not _is_here(notice, machine) and _is_output(notice, machine, rules)
         return Verdict(notice, Finding.LEFT, weight) if is_lost else None
@@ -239,7 +238,7 @@ def _of_writing(notice: Notice, machine: Machine, rules: Rules) -> Verdict | Non
     if _is_here(notice, machine):
         return None
     if notice.kind == kinds.RETURNED:
-        return Verdict(notice, Finding.RETURNED, _if_in_force(Weight.DIFFERENCE, rules))
+        return Verdict(notice, Finding.RETURNED, _if_stand_in(Weight.DIFFERENCE, rules))
     is_near = not isabs(notice.subject) or machine.is_in_project(notice.subject)
     is_lost = is_near or (rules.has_stand_in and _is_output(notice, machine, rules))
     return Verdict(notice, Finding.LEFT, Weight.DIFFERENCE if is_lost else Weight.REMARK)
@@ -258,14 +257,14 @@ _JUDGES = {
 }
 
 
-def _if_in_force(weight: Weight, rules: Rules) -> Weight:
-    """Return a weight that holds only where the rule is in force."""
-    return weight if rules.is_in_force else Weight.REMARK
+def _if_stand_in(weight: Weight, rules: Rules) -> Weight:
+    """Return a weight that holds only under the stand-in."""
+    return weight if rules.has_stand_in else Weight.REMARK
 
 
 def _if_unedited(weight: Weight, rules: Rules) -> Weight:
     """Return a weight that holds for no task, even where the rule is in force."""
-    return _if_in_force(weight, rules) if rules.is_unedited else Weight.REMARK
+    return _if_stand_in(weight, rules) if rules.is_unedited else Weight.REMARK
 
 
 def _is_data(path: str, machine: Machine) -> bool:

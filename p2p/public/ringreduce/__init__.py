@@ -47,11 +47,15 @@ def _refuse_shadows() -> None:
             )
 
 
-_refuse_shadows()
-if sys.platform == "win32":
-    from p2p import NOT_ON_WINDOWS
+def _refuse_machine() -> None:
+    from p2p import reason_not_to_start
 
-    raise ImportError(NOT_ON_WINDOWS, name=__name__)
+    if refusal := reason_not_to_start():
+        raise ImportError(refusal, name=__name__)
+
+
+_refuse_shadows()
+_refuse_machine()
 
 TYPE_CHECKING = False  # importing `typing` takes longer than all of this
 if TYPE_CHECKING:

@@ -101,26 +101,17 @@ def test_a_difference_before_the_first_call_only_keeps_the_pool_here(
     assert not capsys.readouterr().err
 
 
-@pytest.mark.parametrize("is_in_force", [False, True])
-def test_a_caught_difference_is_left_to_its_pool_only_while_the_rule_is_in_force(
-    is_in_force: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize("has_stand_in", [False, True])
+def test_a_caught_difference_is_left_to_its_pool_only_under_the_stand_in(
+    has_stand_in: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    if not is_in_force:
-        monkeypatch.setenv("RINGREDUCE_COMPAT", "0.6")
+    if not has_stand_in:
+        monkeypatch.setattr(rule._Process, "stand_in_since_s", 0.0)
     with rule.catching() as caught:
         assert not told((notices.VARIABLE, "THRESHOLD", ""))
-    assert len(caught) == is_in_force
-    assert ("THRESHOLD" in capsys.readouterr().err) != is_in_force
-    assert bool(told((notices.VARIABLE, "THRESHOLD", ""))) == is_in_force
-
-
-def test_compat_keeps_the_warnings(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.6")
-    outside = notices.READ, f"{tmp_path}/input/a", "@1"
-    assert not told((notices.VARIABLE, "THRESHOLD", ""), outside, (notices.PROGRAM, "sh", ""))
-    assert capsys.readouterr().err.count("warning: ") == 3
+    assert len(caught) == has_stand_in
+    assert ("THRESHOLD" in capsys.readouterr().err) != has_stand_in
+    assert bool(told((notices.VARIABLE, "THRESHOLD", ""))) == has_stand_in
 
 
 @pytest.mark.parametrize(

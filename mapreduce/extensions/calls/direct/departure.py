@@ -133,7 +133,7 @@ class DepartingDispatcher(Dispatcher):
         self.packing = threading.RLock()
         self.has_left = False
         self._has_fallen_back = False
-        self._may_leave = difference_rule.is_in_force()
+        self._may_leave = difference_rule.has_stand_in()
         self._anchor: object = None
         self._met: deque[Difference] = deque()
         self._state = StateChanges()

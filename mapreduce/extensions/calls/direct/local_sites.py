@@ -51,7 +51,6 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.packing.specs.options import SWARM_ONLY, checked, without_effect
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.relative_paths import side_file_paths
-from mapreduce.system.compatibility import requested_release
 from mapreduce.system.machine import current_directory, warn_if_memory_is_not_enforced
 from mapreduce.system.whole_files import discard
 from mapreduce.system.work_directory import WorkDirectory
@@ -245,7 +244,6 @@ class LocalSites:
         self._next_look_at = time.monotonic() + min(took_s / LOOKING_SHARE, MAX_LOOK_PAUSE_S)
 
     def _check_options(self) -> None:
-        requested_release()  # refuses an unknown value before any call runs
         self._session.mention_idle_ring()
         self._events += map(Notice, without_effect(self._options, SWARM_ONLY, "without a ring"))
         if self._options["memory_bytes"] is not None:

@@ -26,7 +26,6 @@ from weakref import WeakValueDictionary
 
 from mapreduce.extensions.calls.objects.baselines import Baselines
 from mapreduce.extensions.calls.objects.object_kinds import PACKAGES, Kind, behaviour_of, kind_of, name_of
-from mapreduce.system.compatibility import keeps_module_objects_apart
 
 __all__ = ["NotShareable", "Registry", "Shared"]
 
@@ -106,8 +105,6 @@ class Registry:
         """Whether a module's global is an object that calls can share, or a small holder of one."""
         modules = (f"{package}.{name}" for package in PACKAGES for name in ("synchronize", "managers"))
         if not self._is_direct or not any(module in sys.modules for module in modules):
-            return False
-        if keeps_module_objects_apart():
             return False
         found = [value]
         for member in found:  # which grows

@@ -52,7 +52,6 @@ from mapreduce.records.readers.folders import folder_columns, folder_values
 from mapreduce.records.readers.lake_tables import live_files, with_partition_types
 from mapreduce.records.readers.parquet import Parquet
 from mapreduce.records.readers.rows import plain_name
-from mapreduce.system.compatibility import keeps_parquet_columns_apart
 from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
@@ -138,7 +137,7 @@ def layouts_on_peers(
 ) -> dict[str, Layout]:
     """Return the layout of each file that only peers can open, by its name."""
     on_peers = tuple(filter(needs_peers, paths))
-    if not on_peers or keeps_parquet_columns_apart():
+    if not on_peers:
         return {}
     if not needs_guesses and _is_one_ring_file(session, paths):
         return {}
@@ -227,8 +226,6 @@ def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Seque
     files = _files(paths)
     with suppress(InputError):  # the action reports it
         reader = with_partition_types(reader, files)
-    if keeps_parquet_columns_apart():
-        files = []
     if len(files) + len(on_peers) < 2:
         return reader
     import pyarrow as pa

@@ -37,7 +37,6 @@ from mapreduce.records.inputs.names import is_remote
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.outputs.listed_files import is_value_folder
 from mapreduce.records.outputs.repeats import may_read
-from mapreduce.system.compatibility import answers_as_0_3
 from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
@@ -108,8 +107,6 @@ def is_kept(steps: KeptSteps, node: Node) -> bool:
     if node.line is not None:
         node.line.is_used = True
     is_computed = steps.has(node.keep.id)
-    if answers_as_0_3():
-        return is_computed
     if not is_computed:
         _warn_if_computed_late(steps, node)
         _note_skippable_keeps(steps, node)

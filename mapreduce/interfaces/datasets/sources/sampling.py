@@ -50,7 +50,6 @@ from mapreduce.records.readers.inference import ColumnSample, NumbersInText
 from mapreduce.records.readers.rows import plain_name
 from mapreduce.records.readers.table_rows import RowBatch
 from mapreduce.records.readers.tables import row_batches
-from mapreduce.system.compatibility import samples_only_beginnings
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
@@ -205,8 +204,7 @@ class _TableSample:
         first = beginnings(files)
         max_rows = ROWS_IF_SKIPPING // max(1, len(first)) if skips_rows else sys.maxsize
         unfinished = []
-        goes_further = not skips_rows and not samples_only_beginnings()
-        further = further_beginnings(files) if goes_further else []
+        further = [] if skips_rows else further_beginnings(files)
         damage = SampledDamage(session, len(first) + len(further))
         for file, size_bytes in first:
             if damage.leaves_out(file):
@@ -226,7 +224,7 @@ class _TableSample:
         # a blank column is text, and a declared one that no file has is None.
         self._has_all_headers = len(first) == len(files)
         self._has_all_rows = self._has_all_headers and not unfinished
-        if goes_further:
+        if not skips_rows:
             with suppress(InputError):
                 self._read_stretches(reader, unfinished)
 

@@ -42,7 +42,6 @@ from mapreduce.packing.user_code.state.script_code import (
 )
 from mapreduce.packing.user_code.state.seeding import seed_at_import
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
-from mapreduce.system.compatibility import only_warns_of_differences
 from mapreduce.system.difference_rule import has_stand_in
 
 __all__ = ["certain_losses", "earlier_losses", "running_lines", "warnings_of"]
@@ -80,8 +79,6 @@ def certain_losses(capture: Capture) -> Iterator[str]:
     yield from capture.globals.problems
     with suppress(Exception):  # as in `warnings_of`
         own = (change for change in capture.library_changes if is_users_module(change.scope.module))
-        if only_warns_of_differences():
-            own = (change for change in own if _is_plain(change))
         yield from _lost_changes(capture, own)
 
 

@@ -34,7 +34,6 @@ from itertools import islice
 
 from mapreduce.errors import ShareFailed
 from mapreduce.records.outputs.part_writing import writing
-from mapreduce.system.compatibility import keeps_deleted_files
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to, with_parents
@@ -154,9 +153,7 @@ class _CopyBack:
         self._trash = Trash(
             shared.project, self._warn, tell, lambda real: named.shared_name(real) is not None
         )
-        destination = Destination(
-            shared, Ledger(), self._failures, self._trash, self._warn, keeps_deleted_files()
-        )
+        destination = Destination(shared, Ledger(), self._failures, self._trash, self._warn)
         self._disks = destination.disks
         self._context = HarvestContext(0, _PEER, destination)
         self._harvests = Harvests(0, _PEER, destination)

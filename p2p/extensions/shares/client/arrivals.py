@@ -31,7 +31,6 @@ class Destination:
 
     Attributes:
         warn: It takes a kind and a text, and shows one of each kind.
-        keeps_deleted: What tasks delete stays on this machine.
         lock: It is held while files change.
         retries: These are versions with which retries have created files, after their lost attempts had.
         adopted: These are paths that no pattern takes, but whose content has come from a peer. They travel
@@ -44,7 +43,6 @@ class Destination:
     failures: Failures
     trash: Trash
     warn: Callable[[str, str], None]
-    keeps_deleted: bool = False
     lock: threading.Lock = field(default_factory=lambda: threading.Lock())  # noqa: PLW0108
     retries: dict[frozenset[q.Author], Version] = field(default_factory=dict)
     adopted: set[str] = field(default_factory=set)

@@ -47,16 +47,9 @@ class Deletions:
             is_unknown_to_peer = version.base == ABSENT and verdict is Verdict.CONFLICT
             if verdict is Verdict.OUTDATED or is_unknown_to_peer:
                 return
-            if self._is_preserved(deletion.path, version, found):
-                self._preserve(deletion)
-                return
             if verdict is Verdict.CONFLICT or self._has_unseen_mode(deletion, location, found):
                 raise FileExistsError
             self._remove(deletion.path, location, version, found)
-
-    def _is_preserved(self, path: str, version: Version, found: Occupant) -> bool:
-        """Return whether the user's settings keep a deleted path here. Temporary files go all the same."""
-        return self._destination.keeps_deleted and not self._ledger.is_temporary(path, version, found.state)
 
     def _has_unseen_mode(self, deletion: Arrival, location: AnchoredPath, found: Occupant) -> bool:
         """Return whether another machine's `chmod` would be lost, since the peer may have moved the path."""
@@ -90,8 +83,3 @@ class Deletions:
             self.has_deleted_sent_file = True
         self._ledger.record(path, version)
         self._context.follow_named_link(path, found)
-
-    def _preserve(self, deletion: Arrival) -> None:
-        self._context.preserved[deletion.path] = deletion.origin.base
-        text = f"{self._shown(deletion.path)} was deleted on {self._context.peer}, but stays on this machine"
-        self._destination.warn("deleted", f"{text}, because of RINGREDUCE_COMPAT")

@@ -37,7 +37,6 @@ class HarvestContext:
         named, writers, moves: They describe the harvest that is being stored.
         linked: These are the files of that harvest that have hard links.
         may_delete: No file of that harvest was lost so far.
-        preserved: These are the states that `keeps_deleted` has left here.
         overwritten: It has the old and the new state of each file with hard links that was edited in place.
     """
 
@@ -48,7 +47,6 @@ class HarvestContext:
         self.moves = ArrivedMoves(destination, self.named, ())
         self.linked: set[str] = set()
         self.may_delete = True
-        self.preserved: dict[str, str] = {}
         self.overwritten: dict[tuple[int, int], tuple[str, str]] = {}
         self._site = site
         self._destination = destination
@@ -64,8 +62,6 @@ class HarvestContext:
         found = look_at(location, named)
         # After the look, or a disk that goes would pass for a deletion.
         self._destination.disks.check(location)
-        if base == ABSENT and arrival.state != ABSENT and self.preserved.pop(path, None) == found.state:
-            base = found.state
         is_link = found.status is not None and found.status.kind == "link"
         if (
             is_link

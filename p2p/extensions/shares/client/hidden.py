@@ -25,7 +25,7 @@ def going_along(ended: q.FolderEnded, destination: Destination, named: NamedPath
     folder = os.fsdecode(ended.path)
     new_folder = os.fsdecode(ended.moved_to)
     is_followed = named.covers(folder) and (not new_folder or named.covers(new_folder))
-    if not is_followed or named.is_named_link(folder) or destination.keeps_deleted:
+    if not is_followed or named.is_named_link(folder):
         return
     location = named.anchored(folder)
     if look_at(location, named).state != q.FOLDER:

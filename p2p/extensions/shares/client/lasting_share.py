@@ -33,7 +33,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-from mapreduce.system.compatibility import keeps_deleted_files
 from mapreduce.system.exclusions import Exclusions
 from mapreduce.system.machine import current_directory
 from mapreduce.system.reserves import Reserve, is_process_ending
@@ -124,7 +123,7 @@ def share_for(
     """Return a resting share that fits, or else a new one. It raises what `RingShare` does."""
     excluded = Exclusions(shared.project).patterns
     origin = current_directory() if excluded else ""  # its patterns count too, and are relative to it
-    key = peers.contact.lines, shared, shared.umask, excluded, origin, keeps_deleted_files()
+    key = peers.contact.lines, shared, shared.umask, excluded, origin
     share = _resting.take(key)
     if share is not None:
         is_resumed = False

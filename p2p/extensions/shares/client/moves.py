@@ -22,7 +22,6 @@ from collections.abc import Iterable, Iterator
 from p2p.client.user_files.named_paths import AnchoredPath, NamedPaths
 from p2p.client.user_files.writing import StagedFile, look_at
 from p2p.extensions.shares.client.arrivals import Arrival, Destination, location_for
-from p2p.messages.shares import ABSENT
 
 __all__ = ["ArrivedMoves"]
 
@@ -66,10 +65,8 @@ class ArrivedMoves:
         return self._stored.get((path, state))
 
     def _takes_name_away(self, arrival: Arrival) -> bool:
-        destination = self._destination
-        is_preserved = arrival.state == ABSENT and destination.keeps_deleted
-        is_ignored = destination.is_left_out(arrival.path) and not arrival.goes_along
-        return not (is_preserved or is_ignored or arrival.state == arrival.origin.base)
+        is_ignored = self._destination.is_left_out(arrival.path) and not arrival.goes_along
+        return not (is_ignored or arrival.state == arrival.origin.base)
 
     def _sources(self, arrival: Arrival, old: AnchoredPath) -> Iterator[AnchoredPath]:
         yield old

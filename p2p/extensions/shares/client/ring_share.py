@@ -47,7 +47,6 @@ from mapreduce.interfaces.sessions.job_ownership import cancelled_on_termination
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.locks import program_waits
-from mapreduce.system.compatibility import keeps_deleted_files
 from mapreduce.system.next_command import advised_by, advising
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import size_text, some_of
@@ -138,7 +137,7 @@ class RingShare:
         self._repairer = RestingThread("ringreduce-share", self._repair)
         take_over(shared.project, self._warn)
         trash = self._new_trash()
-        destination = Destination(shared, self._ledger, failures, trash, self._warn, keeps_deleted_files())
+        destination = Destination(shared, self._ledger, failures, trash, self._warn)
         self._destination = destination
         destination.adopted.update(Adoptions(destination, keys.ring.public).unchanged_paths())
         self._turn = ExitStack()  # ends what belongs to one pool or session

@@ -99,7 +99,7 @@ class Storing:
         context = self._context
         for one in list(arrivals):
             is_replaced = one.origin.base == FOLDER and not one.origin.is_edit
-            if is_replaced and context.named.is_named_link(one.path) and not self._destination.keeps_deleted:
+            if is_replaced and context.named.is_named_link(one.path):
                 context.fail(
                     f"{self._shown(one.path)} was removed on {context.peer}, but it is a link on this "
                     "machine, so its content stays: remove the link in the script, or only the files in it"

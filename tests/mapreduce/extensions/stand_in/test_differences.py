@@ -175,13 +175,7 @@ def test_the_next_command_keeps_the_settings_paths_and_hides_values(
     assert errors.endswith("--env=KEY --share out --share labels -u main.py 'a b'\n")
 
 
-@pytest.mark.parametrize("compat", ["", "0.6"])
-def test_a_module_that_clears_results_does_so_once(
-    compat: str,
-    on_ring: list[str],  # noqa: F811
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setenv("RINGREDUCE_COMPAT", compat)
+def test_a_module_that_clears_results_does_so_once(on_ring: list[str]) -> None:  # noqa: F811
     Path("steps.py").write_text("import os, shutil\nshutil.rmtree('labels')\nos.mkdir('labels')\nRATE = 2")
     main = script(
         "import steps\nopen('labels/new', 'w').close()\ndef work(): return steps.RATE, is_ours()\n"
@@ -189,5 +183,5 @@ def test_a_module_that_clears_results_does_so_once(
     )
     code, output, errors = ours(*on_ring, "--share=.", main)
     (line,) = errors.splitlines()
-    assert (code, output) == (0, f"2 {bool(compat)}\n['new']\n")
+    assert (code, output) == (0, "2 False\n['new']\n")
     assert "steps.py:2" in line

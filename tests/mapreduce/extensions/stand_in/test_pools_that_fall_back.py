@@ -317,12 +317,6 @@ def test_state_that_new_workers_would_lose_or_spoil_is_an_error(
     )
 
 
-def test_as_in_0_6_a_late_difference_is_only_a_warning(run, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.6")
-    code, output, errors = run("with fork.Pool(2) as pool: print(pool.apply(rate))")
-    assert (code, output, "OF_SHELL" in errors, COMES_HOME in errors) == (0, "1\n", True, False)
-
-
 def test_every_pool_that_repeats_calls_says_so(run) -> None:
     _, _, errors = run("for _ in 'ab':\n    with fork.Pool(2) as pool: pool.apply(rate)")
     assert errors.count("will run again") == 2, errors

@@ -170,14 +170,8 @@ def test_tables_that_differ_by_split_are_warned_of(told: Told) -> None:
 
 
 @pytest.mark.parametrize("how", ["inner", "anti"])
-@pytest.mark.parametrize("in_columns", [False, True])
-def test_a_field_that_a_broadcast_join_leaves_absent_is_warned_of(
-    told: Told, how: Any, in_columns: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.6")  # otherwise the reader gives both files the column
-    pq.write_table(pa.table({"id": [1]}), "a")
-    pq.write_table(pa.table({"id": [2], "note": ["x"]}), "b")
-    left = rr.read(["a", "b"], rr.Parquet()) if in_columns else rr.items([{"id": 1}, {"id": 2, "note": "x"}])
+def test_a_field_that_a_broadcast_join_leaves_absent_is_warned_of(told: Told, how: Any) -> None:
+    left = rr.items([{"id": 1}, {"id": 2, "note": "x"}])
     right = rr.items([{"id": 1 if how == "inner" else 2}])
     assert (left.join(right, "id", how=how).collect(), told()) == ([{"id": 1, "note": None}], "")
     assert left.join(right, "id", how=how, broadcast=True).collect() == [{"id": 1}]

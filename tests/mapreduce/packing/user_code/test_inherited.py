@@ -235,9 +235,8 @@ def test_an_unset_setting_is_no_part_of_a_kept_steps_key(monkeypatch):
         return Recipes(job, None, with_defaults({}), str).of_step["rows"].ingredients.keys()
 
     unset = ingredients()
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.3")
     monkeypatch.setenv("RINGREDUCE_EXCLUDE", "*.env")
-    assert ingredients() - unset == {"RINGREDUCE_COMPAT", "the setting exclude"}
+    assert ingredients() - unset == {"the setting exclude"}
 
 
 def add_mark(mark):

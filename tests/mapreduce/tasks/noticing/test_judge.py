@@ -11,8 +11,7 @@ from mapreduce.tasks.noticing.notices import Notice
 REMARK, DOUBT, DIFFERENCE = Weight
 JOB = Rules()
 STRICT_POOL = Rules(is_strict=True)
-COMPAT = Rules(has_stand_in=True)
-STAND_IN = Rules(has_stand_in=True, is_in_force=True, is_unedited=True)
+STAND_IN = Rules(has_stand_in=True, is_unedited=True)
 DETACHED = STAND_IN._replace(is_detached=True)
 
 FOLDERS = (".", "in", ".git", "/data", "/tmp", "/tmp/run", "/home/ada/.config")
@@ -133,36 +132,36 @@ def test_a_variable_module_or_program_weighs_the_same_for_all_code(kind, subject
 @pytest.mark.parametrize(
     ("kind", "subject", "mark", "finding", "weights"),
     [
-        (kinds.READ, "in/a", "@1", Finding.MISSED, "!!!!"),
-        (kinds.READ, "../b", "@1", Finding.MISSED, "!!!!"),
-        (kinds.READ, "/data/a", "@1", Finding.MISSED, "..!!"),
-        (kinds.READ, "/etc/os", "@1", Finding.MISSED, "..??"),
-        (kinds.READ, "/home/ada/.cache/a", "@1", Finding.MISSED, "...."),
-        (kinds.READ, ".git", "@1", Finding.MISSED, "...."),
-        (kinds.READ, ".", "1:1@1", Finding.OTHER, "!!!!"),
-        (kinds.READ, "/data", "1:1@1", Finding.OTHER, "...."),
-        (kinds.GLOBBED, ".", "1@txt", Finding.OTHER, "!!!!"),
-        (kinds.PACKAGE_READ, ".style", "@1", Finding.MISSED, "..!?"),
-        (kinds.PACKAGE_READ, "/home/ada/.config/tool", "@1", Finding.MISSED, "..!?"),
-        (kinds.PACKAGE_READ, "/home/ada/.config", "@1", Finding.MISSED, "..??"),
-        (kinds.RESPELT, "in/A", "", Finding.RESPELT, "..!!"),
-        (kinds.MAYBE_RESPELT, "in/A", "", Finding.RESPELT, "..!!"),
-        (kinds.NAMED, "in/a", "@1", Finding.MISSED, "..!!"),
-        (kinds.GIVEN, "in/new", kinds.NO_FOLDER, Finding.MISSED, "..!!"),
-        (kinds.MENTIONED, "in/a", "@1", Finding.MISSED, "..??"),
-        (kinds.NAMED, "/data/new", "1:1@1", Finding.LEFT, "..!!"),
-        (kinds.WROTE, "out", "1:1@1", Finding.LEFT, "!!!!"),
-        (kinds.WROTE, "/data/new", "1:1@1", Finding.LEFT, ".!!!"),
-        (kinds.WROTE, "/data/.state", "1:1@1", Finding.LEFT, "...."),
-        (kinds.WROTE, "/only-there/new", "1:1@1", Finding.LEFT, "...!"),
-        (kinds.WROTE, "/tmp/new", "1:1@1", Finding.LEFT, "...."),
-        (kinds.WROTE, "/tmp/run/new", "1:1@1", Finding.LEFT, ".!!."),
-        (kinds.RETURNED, "/tmp/new", "1:1@1", Finding.RETURNED, "..!!"),
+        (kinds.READ, "in/a", "@1", Finding.MISSED, "!!!"),
+        (kinds.READ, "../b", "@1", Finding.MISSED, "!!!"),
+        (kinds.READ, "/data/a", "@1", Finding.MISSED, ".!!"),
+        (kinds.READ, "/etc/os", "@1", Finding.MISSED, ".??"),
+        (kinds.READ, "/home/ada/.cache/a", "@1", Finding.MISSED, "..."),
+        (kinds.READ, ".git", "@1", Finding.MISSED, "..."),
+        (kinds.READ, ".", "1:1@1", Finding.OTHER, "!!!"),
+        (kinds.READ, "/data", "1:1@1", Finding.OTHER, "..."),
+        (kinds.GLOBBED, ".", "1@txt", Finding.OTHER, "!!!"),
+        (kinds.PACKAGE_READ, ".style", "@1", Finding.MISSED, ".!?"),
+        (kinds.PACKAGE_READ, "/home/ada/.config/tool", "@1", Finding.MISSED, ".!?"),
+        (kinds.PACKAGE_READ, "/home/ada/.config", "@1", Finding.MISSED, ".??"),
+        (kinds.RESPELT, "in/A", "", Finding.RESPELT, ".!!"),
+        (kinds.MAYBE_RESPELT, "in/A", "", Finding.RESPELT, ".!!"),
+        (kinds.NAMED, "in/a", "@1", Finding.MISSED, ".!!"),
+        (kinds.GIVEN, "in/new", kinds.NO_FOLDER, Finding.MISSED, ".!!"),
+        (kinds.MENTIONED, "in/a", "@1", Finding.MISSED, ".??"),
+        (kinds.NAMED, "/data/new", "1:1@1", Finding.LEFT, ".!!"),
+        (kinds.WROTE, "out", "1:1@1", Finding.LEFT, "!!!"),
+        (kinds.WROTE, "/data/new", "1:1@1", Finding.LEFT, ".!!"),
+        (kinds.WROTE, "/data/.state", "1:1@1", Finding.LEFT, "..."),
+        (kinds.WROTE, "/only-there/new", "1:1@1", Finding.LEFT, "..!"),
+        (kinds.WROTE, "/tmp/new", "1:1@1", Finding.LEFT, "..."),
+        (kinds.WROTE, "/tmp/run/new", "1:1@1", Finding.LEFT, ".!."),
+        (kinds.RETURNED, "/tmp/new", "1:1@1", Finding.RETURNED, ".!!"),
     ],
 )
 def test_a_path_weighs_more_the_less_its_program_knows_of_peers(kind, subject, mark, finding, weights):
     signs = {REMARK: ".", DOUBT: "?", DIFFERENCE: "!"}
-    found = [verdict(kind, subject, mark, rules) for rules in (STRICT_POOL, COMPAT, STAND_IN, DETACHED)]
+    found = [verdict(kind, subject, mark, rules) for rules in (STRICT_POOL, STAND_IN, DETACHED)]
     assert {one.finding for one in found} == {finding}
     assert "".join(signs[one.weight] for one in found) == weights
     assert verdict(kind, subject, mark, JOB).weight is REMARK

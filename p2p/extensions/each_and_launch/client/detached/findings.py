@@ -60,7 +60,7 @@ _OF_SHARES = (kinds.LEFT_BEHIND, kinds.EXCLUDED, kinds.LISTED)
 MISSES = (*_OF_SHARES, *OF_VARIABLES, kinds.READ, kinds.PACKAGE_READ, kinds.RESPELT)
 _JUDGED_IN_LIFE = (*_OF_SHARES, *OF_VARIABLES, kinds.UNREACHED, kinds.ALL_VARIABLES, kinds.OVERFLOW)
 _OF_PATHS = (Finding.MISSED, Finding.OTHER, Finding.LEFT, Finding.RETURNED)
-_RULES = Rules(has_stand_in=True, is_in_force=True, is_unedited=True, is_detached=True)
+_RULES = Rules(has_stand_in=True, is_unedited=True, is_detached=True)
 # Files and rows name these kinds as 0.7 does.
 _STORED_KINDS = {kinds.READ: "sought", kinds.LIBRARY_VARIABLE: "maybe variable"}
 _KINDS_BY_STORED = {stored: kind for kind, stored in _STORED_KINDS.items()}

@@ -202,10 +202,3 @@ def test_the_objects_of_ended_managers_do_not_pile_up():
         with FORK.Manager() as manager:
             registry.reduction(manager.dict())
     assert len(registry.objects) == 1
-
-
-def test_compat_leaves_the_objects_of_a_module_to_each_worker(monkeypatch):
-    registry = Registry(is_local=True, is_direct=True)
-    assert registry.is_within([FORK.Queue()])
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.5")
-    assert not registry.is_within([FORK.Queue()])

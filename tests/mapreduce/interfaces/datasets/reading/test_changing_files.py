@@ -99,11 +99,6 @@ def test_a_misspelt_parquet_column_is_still_refused() -> None:
             wrong.collect()
 
 
-def test_compat_gives_a_parquet_row_only_the_columns_of_its_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.6")
-    assert trips().take(1) == [{"id": 1}]
-
-
 @pytest.mark.usefixtures("_small_sample")
 @pytest.mark.parametrize("note", ["plain", '"two\nlines, ""quoted"""'])
 @pytest.mark.parametrize(("early", "late", "kind"), [("", "7", "int"), ("7", "7.5", "float")])
@@ -118,12 +113,6 @@ def test_a_footer_is_not_sampled_and_a_session_that_skips_reads_only_beginnings(
     assert "n: int" in repr(rr.read_csv(name, footer_lines=1))
     with rr.session(inline=True, on_bad_record="skip:1"):
         assert "n: int" in repr(rr.read_csv(name))
-
-
-@pytest.mark.usefixtures("_small_sample")
-def test_compat_samples_only_beginnings(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RINGREDUCE_COMPAT", "0.6")
-    assert rr.read_csv(saved("n,fee\n" + "1,\n" * 30000 + "2,7\n")).collect()[-1] == {"n": 2, "fee": "7"}
 
 
 @pytest.mark.usefixtures("_small_sample")

@@ -201,12 +201,6 @@ def test_moving_a_file_that_the_script_has_changed_meanwhile_fails_and_keeps_the
     assert (Path("in/a").read_text(), os.path.exists("out/a")) == ("script\n", False)
 
 
-def test_a_move_whose_old_name_stays_gives_a_file_of_its_own(both):
-    both.laptop.destination.keeps_deleted = True
-    both.call("mv in/a out/a")
-    assert not os.path.samefile("in/a", "out/a")
-
-
 def test_a_folder_that_only_seems_empty_keeps_its_hidden_files_and_fails(both):
     both.call("rm out/d")
     both.call("rmdir out")

@@ -134,12 +134,8 @@ def test_without_events_a_busy_pool_gets_new_files_or_fails(shared_ring, work, m
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("release", "left"), [("", []), ("0.5", ["a"])])
-def test_a_datasets_deletion_comes_home_unless_compat_asks_for_0_5(
-    shared_ring, work, monkeypatch, release, left
-):
-    monkeypatch.setenv("RINGREDUCE_COMPAT", release)
+def test_a_datasets_deletion_comes_home(shared_ring, work):
     (work / "a").touch()
     with rr.session(shared_ring, share=[work]):
         rr.items(["work/a"]).map(os.remove).collect()
-    assert os.listdir(work) == left
+    assert os.listdir(work) == []

@@ -63,17 +63,6 @@ def test_client_that_dies_within_a_rename_leaves_the_file_under_its_new_name_too
     assert sorted(os.listdir(laptop.out)) == ["a", "b"]
 
 
-def test_with_compat_only_a_calls_own_temporary_files_are_deleted(laptop):
-    laptop.destination.keeps_deleted = True
-    (laptop.out / "mine").write_text("mine")
-    laptop.harvest(A, task(0), file("out/scratch", "x"))
-    laptop.harvest(A, task(0), [deleted("out/scratch", "x"), deleted("out/mine", "mine")])
-    assert laptop.contents() == ["mine"]
-    assert list(laptop.warnings) == ["deleted"]
-    laptop.harvest(A, task(1), file("out/mine", "anew"))
-    assert (laptop.contents(), laptop.error) == (["anew"], "")
-
-
 def test_replacing_a_link_spares_its_target(laptop):
     (laptop.out / "raw").write_text("original")
     (laptop.out / "train").symlink_to("raw")
