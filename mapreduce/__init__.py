@@ -38,8 +38,9 @@ if TYPE_CHECKING:
     from mapreduce.extensions.stand_in.installation import install
     from mapreduce.interfaces.datasets.api.dataset import Dataset, items, read, write
     from mapreduce.interfaces.datasets.sources.typed_reading import read_csv, read_json, read_parquet
+    from mapreduce.interfaces.jobs import Job
     from mapreduce.interfaces.sessions.session import Session, session
-    from mapreduce.job import Job, Step, TotalOrder, batch, identity
+    from mapreduce.job import Step, TotalOrder, batch, identity
     from mapreduce.packing.specs.options import RunOptions, SubmitOptions
     from mapreduce.records.columns.table import Table
     from mapreduce.records.readers import (
@@ -124,7 +125,8 @@ _HOMES = {
     "interfaces.datasets.api.dataset": "Dataset items read write",
     "interfaces.datasets.sources.typed_reading": "read_csv read_json read_parquet",
     "interfaces.sessions.session": "Session session",
-    "job": "Job Step TotalOrder batch identity",
+    "interfaces.jobs": "Job",
+    "job": "Step TotalOrder batch identity",
     "extensions.mrjobs": "provide_mrjob",
     "reports.report.result": "Result",
     "records.readers": "Csv FixedLength Json JsonLines Pairs Parquet Text Warc WholeFile reader",

@@ -20,7 +20,7 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from mapreduce.job import Step
+    from mapreduce.planned import PlannedStep
 
 __all__ = [
     "dataset_stages",
@@ -54,14 +54,14 @@ def dataset_stages(mapper: object) -> tuple[Any, ...]:
     return getattr(getattr(mapper, "chain", mapper), "stages", ())
 
 
-def limit_of_maps(step: Step) -> int:
+def limit_of_maps(step: PlannedStep) -> int:
     """Return the limit of a step's map tasks, and of the tasks that sample its keys."""
     sides = (step.sides or {}).values()
     of_functions = (stage.call.shares or stage.call.concurrency for stage in dataset_stages(step.mapper))
     return lowest([step.concurrency, *of_functions, *map(limit_of_maps, sides)])
 
 
-def limit_of_reduces(step: Step) -> int:
+def limit_of_reduces(step: PlannedStep) -> int:
     """Return the limit of its reduce tasks."""
     return lowest([step.concurrency, None if step.then is None else limit_of_maps(step.then)])
 

@@ -10,12 +10,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from mapreduce.errors import JobDefinitionError
-
-if TYPE_CHECKING:
-    from mapreduce.tasks.calls.caller import Caller
 
 MAX_COUNTERS = 4_096  # of one task; on a ring, of a job too
 MAX_COUNTER_CHARS = 256
@@ -74,7 +71,7 @@ class TaskContext:
         self._origin: tuple[int, ...] = ()  # of the current row; see `datasets.slicing.dealing`
         self._urgent_warning = ""  # see `Live.warning`
         self._note_failed_read: Callable[[Exception], None] | None = None
-        self._caller: Caller | None = None  # of the running attempt
+        self._caller: Any = None  # see `current_caller`
         self._input: Any = None  # the running `AttemptInput`
         self._at_end = ExitStack()  # it is closed when an attempt ends in any way
 
@@ -107,10 +104,10 @@ class TaskContext:
         if self._lock is None:
             raise RuntimeError("task.lock() works inside a running job only")
         if not isinstance(name, str):
-            from mapreduce.records.values.columns import short_repr
+            import reprlib
 
             raise JobDefinitionError(
-                f"the name of a lock is text, not {short_repr(name)} ({type(name).__name__})"
+                f"the name of a lock is text, not {reprlib.repr(name)} ({type(name).__name__})"
             )
         return self._lock(name)
 

@@ -9,8 +9,9 @@ from typing import Any
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import async_kind, is_mapper_class
-from mapreduce.job import ARROW, BATCH_KINDS, PARTITION, STEP_NAME, Step, TotalOrder, batch_kind, identity
+from mapreduce.job import ARROW, BATCH_KINDS, PARTITION, STEP_NAME, TotalOrder, batch_kind, identity
 from mapreduce.needs import amounts_of
+from mapreduce.planned import PlannedStep
 
 __all__ = ["check_limits", "check_mapper", "check_step", "reads_pairs", "takes_pairs"]
 
@@ -27,15 +28,13 @@ def check_limits(max_attempts: int, **times_s: float | None) -> None:
             raise JobDefinitionError(f"{what}={limit!r}: expected seconds, above 0, or None")
 
 
-def check_step(name: str, step: Step) -> None:
+def check_step(name: str, step: PlannedStep) -> None:
     """Raise JobDefinitionError for the first mistake in a step's definition."""
     if not isinstance(name, str) or not STEP_NAME.fullmatch(name):
         raise JobDefinitionError(
             f"step name {name!r}: letters, digits, '_', '-' and '.', at most 64, a letter or digit first"
         )
     where = f"step {name!r}"
-    if not isinstance(step, Step):
-        raise JobDefinitionError(f"{where}: expected a Step, got {type(step).__name__}")
     if step.mapper is None and step.reducer is None:
         raise JobDefinitionError(f"{where} has neither a mapper nor a reducer")
     _check_field_types(where, step)
@@ -51,7 +50,7 @@ def check_step(name: str, step: Step) -> None:
     _check_signatures(where, step)
 
 
-def _check_field_types(where: str, step: Step) -> None:
+def _check_field_types(where: str, step: PlannedStep) -> None:
     for role in ("mapper", "reducer", "combiner", "partitioner", "sort_values", "setup", "teardown"):
         function = getattr(step, role)
         if not (function is None or isinstance(function, (bool, TotalOrder)) or callable(function)):
@@ -66,7 +65,7 @@ def _check_field_types(where: str, step: Step) -> None:
         )
 
 
-def _check_shuffle_options(where: str, step: Step) -> None:
+def _check_shuffle_options(where: str, step: PlannedStep) -> None:
     combines = callable(step.combiner) and not (step.keep and step.keep.side)
     # A callable object can be false, for example if it has a length.
     has_partitioner = step.partitioner or callable(step.partitioner)
@@ -82,7 +81,7 @@ def _check_shuffle_options(where: str, step: Step) -> None:
         )
 
 
-def _check_task_options(where: str, step: Step) -> None:
+def _check_task_options(where: str, step: PlannedStep) -> None:
     if step.on_bad_record != "fail" and not re.fullmatch(r"skip:\d{1,12}", str(step.on_bad_record)):
         raise JobDefinitionError(
             f"{where}: on_bad_record={step.on_bad_record!r} is neither 'fail' nor 'skip:N'"
@@ -104,7 +103,7 @@ def _check_task_options(where: str, step: Step) -> None:
         raise JobDefinitionError(f"{where}: task_timeout_s=inf: leave it out, and the job's limit too")
 
 
-def _check_signatures(where: str, step: Step) -> None:
+def _check_signatures(where: str, step: PlannedStep) -> None:
     for role in ("mapper", "reducer", "combiner"):
         if async_kind(getattr(step, role)):
             raise JobDefinitionError(
@@ -129,7 +128,7 @@ def _check_signatures(where: str, step: Step) -> None:
             _check_arity(where, role, function, count, shape)
 
 
-def _check_inputs(where: str, step: Step) -> None:
+def _check_inputs(where: str, step: PlannedStep) -> None:
     if step.after and step.inputs:
         raise JobDefinitionError(
             f"{where} reads step {step.after[0]!r}, so it takes no inputs; read them in a step of their own"
@@ -140,7 +139,7 @@ def _check_inputs(where: str, step: Step) -> None:
         raise JobDefinitionError(f"{where}: inputs={step.inputs!r}; expected a path or a list of paths")
 
 
-def _check_batch_kinds(where: str, step: Step) -> bool:
+def _check_batch_kinds(where: str, step: PlannedStep) -> bool:
     """Check marks of `batch` besides the mapper's own, and hooks that yield; True: it reduces partitions."""
     if step.mapper is not None and batch_kind(step.mapper) == PARTITION:
         raise JobDefinitionError(
@@ -161,21 +160,21 @@ def _check_batch_kinds(where: str, step: Step) -> bool:
     return step.reducer is not None and batch_kind(step.reducer) == PARTITION
 
 
-def reads_pairs(step: Step) -> bool | None:
+def reads_pairs(step: PlannedStep) -> bool | None:
     """True if the step reads (key, value) pairs, False if not, None if that depends on where it stands."""
     if step.after or getattr(step.reader, "gives_pairs", False):
         return True
     return None if step.reader is None else False
 
 
-def takes_pairs(step: Step) -> bool:
+def takes_pairs(step: PlannedStep) -> bool:
     """Whether a step's mapper takes (key, value), where the step is given its records themselves."""
     if (pairs := reads_pairs(step)) is not None:
         return pairs
     return _mapper_error("", step, pairs=False) is not None
 
 
-def _mapper_error(where: str, step: Step, *, pairs: bool) -> JobDefinitionError | None:
+def _mapper_error(where: str, step: PlannedStep, *, pairs: bool) -> JobDefinitionError | None:
     try:
         check_mapper(where, step, pairs=pairs)
     except JobDefinitionError as error:
@@ -183,7 +182,7 @@ def _mapper_error(where: str, step: Step, *, pairs: bool) -> JobDefinitionError 
     return None
 
 
-def check_mapper(where: str, step: Step, *, pairs: bool | None) -> None:
+def check_mapper(where: str, step: PlannedStep, *, pairs: bool | None) -> None:
     if pairs is None:
         # By itself the job reads lines; behind another (`then`) it reads that one's pairs.
         if (error := _mapper_error(where, step, pairs=False)) and _mapper_error(where, step, pairs=True):

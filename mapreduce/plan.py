@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from mapreduce.errors import JobDefinitionError
 
 if TYPE_CHECKING:
-    from mapreduce.job import Step
+    from mapreduce.planned import PlannedStep
 
 T = TypeVar("T")
 PieceT = TypeVar("PieceT", bound="_Piece")
@@ -127,23 +127,23 @@ def wide_shares(sizes: Sequence[int], width: int) -> list[int]:
 
 
 def default_partitions(input_bytes: int, width: int = 0) -> int:
-    """Return the number of reduce tasks for a step that reads so many bytes, and has this `Step.width`."""
+    """Return how many reduce tasks a step has that reads so many bytes, and has this `PlannedStep.width`."""
     partitions = max(-(-input_bytes // BYTES_PER_PARTITION), wide_tasks(input_bytes, width))
     return min(MAX_DEFAULT_PARTITIONS, partitions)
 
 
 def most_bytes_of_one(width: int) -> int:
-    """Return how many bytes a step with this `Step.width` may read, and have one default partition."""
+    """Return how many bytes a step with this `PlannedStep.width` may read, and have one default partition."""
     return WIDE_TASK_BYTES if width > 1 else BYTES_PER_PARTITION
 
 
 def weight_counter(step: str) -> str:
-    """Return the counter in which the map tasks of a join with `Step.may_merge` weigh its tables."""
+    """Return the counter in which the map tasks of a join with `PlannedStep.may_merge` weigh its tables."""
     return f"{WEIGHT_PREFIX}{step:.100}"
 
 
 def reduce_tasks(partitions: int, weight_bytes: int, width: int) -> int:
-    """Return how many tasks reduce a join with `Step.may_merge`. A single one reads all partitions."""
+    """Return how many tasks reduce a join with `PlannedStep.may_merge`. A single one reads all partitions."""
     return 1 if weight_bytes <= most_bytes_of_one(width) else partitions
 
 
@@ -197,7 +197,7 @@ def task_name(kind: str, task: int) -> str:
     return f"{kind}-{task:05d}"
 
 
-def check_graph(steps: Mapping[str, Step]) -> None:
+def check_graph(steps: Mapping[str, PlannedStep]) -> None:
     """Check that the steps form one job.
 
     Raises:
@@ -213,7 +213,7 @@ def check_graph(steps: Mapping[str, Step]) -> None:
     _check_one_end(steps)
 
 
-def _check_names(steps: Mapping[str, Step]) -> None:
+def _check_names(steps: Mapping[str, PlannedStep]) -> None:
     for name, step in steps.items():
         for before in step.after:
             if before not in steps:
@@ -223,7 +223,7 @@ def _check_names(steps: Mapping[str, Step]) -> None:
                 )
 
 
-def _check_no_circle(steps: Mapping[str, Step]) -> None:
+def _check_no_circle(steps: Mapping[str, PlannedStep]) -> None:
     from graphlib import CycleError, TopologicalSorter  # most jobs have one step
 
     try:
@@ -233,7 +233,7 @@ def _check_no_circle(steps: Mapping[str, Step]) -> None:
         raise JobDefinitionError(f"steps read each other in a circle: {circle}") from None
 
 
-def _check_one_end(steps: Mapping[str, Step]) -> None:
+def _check_one_end(steps: Mapping[str, PlannedStep]) -> None:
     read = {before for step in steps.values() for before in step.after}
     ends = [name for name, step in steps.items() if name not in read and not (step.keep and step.keep.id)]
     if len(ends) > 1:
@@ -247,7 +247,7 @@ def _check_one_end(steps: Mapping[str, Step]) -> None:
         )
 
 
-def lineage(steps: Mapping[str, Step], names: Collection[str]) -> list[str]:
+def lineage(steps: Mapping[str, PlannedStep], names: Collection[str]) -> list[str]:
     """Return these steps and all that lead to them, in execution order."""
     order = execution_order(steps)
     found = set(names)
@@ -257,14 +257,14 @@ def lineage(steps: Mapping[str, Step], names: Collection[str]) -> list[str]:
     return [name for name in order if name in found]
 
 
-def last_step(steps: Mapping[str, Step]) -> str:
+def last_step(steps: Mapping[str, PlannedStep]) -> str:
     """Return the step whose output is the job's. Other steps that none reads are kept for later jobs."""
     read = {name for step in steps.values() for name in step.after}
     ends = [name for name in steps if name not in read]
     return next((name for name in ends if not ((keep := steps[name].keep) and keep.id)), ends[-1])
 
 
-def execution_order(steps: Mapping[str, Step]) -> list[str]:
+def execution_order(steps: Mapping[str, PlannedStep]) -> list[str]:
     """Return the steps' names so that each comes after all that it reads; ties keep the written order."""
     if len(steps) == 1:
         return list(steps)

@@ -17,6 +17,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+import networkx
 import pytest
 
 ROOT = Path(__file__).parents[1]
@@ -45,7 +46,9 @@ LAYERS = pictured_layers()
 
 # Imports that point upwards, inside functions: (from this module or folder, to that one) and why.
 UPWARD = {
-    ("mapreduce.job", "mapreduce"): "the methods of Job are how a user's script enters loading and running",
+    ("mapreduce.interfaces.jobs", "mapreduce.interfaces"): "a job starts the command, and finds a named ring",
+    ("mapreduce.steps", "mapreduce.interfaces.jobs"): "a ready-made step is a job that users can run",
+    ("mapreduce.engines.running", "mapreduce.engines.kept"): "only a job with caches needs them",
     ("mapreduce.job_checks", "mapreduce.records.columns"): "only a step on tables needs their checks",
     ("mapreduce.job_checks", "mapreduce.system"): "only unusual callables need a signature",
     (
@@ -57,7 +60,6 @@ UPWARD = {
         "mapreduce.tasks.child_state",
         "mapreduce.engines.kept",
     ): "only the tasks of a named keep record what they use",
-    ("mapreduce.context", "mapreduce.records.values"): "a message shows a value",
     (
         "mapreduce.records.outputs",
         "mapreduce.records.columns",
@@ -67,7 +69,6 @@ UPWARD = {
         "mapreduce.records.columns",
     ): "Parquet() and typed fields give the rows of tables",
     ("mapreduce.records.shuffle.run_format", "mapreduce.records.columns"): "a run may hold blocks of tables",
-    ("mapreduce.interfaces.cli.settings", "p2p.cli"): "a settings file may have a table for each command",
     ("p2p.cli.extensions", "p2p.extensions"): "a seam",
     ("p2p.peer.extensions", "p2p.extensions"): "a seam",
     ("p2p.client.ring_engine", "p2p.extensions"): "a seam",
@@ -81,7 +82,6 @@ EXAMPLES = "mapreduce.examples"
 DOORS = {
     "mapreduce.records.values.named": "finds the classes of values among the modules that are imported",
     "mapreduce": "loads its public names when they are first used",
-    "mapreduce.job": "Job.run and Job.main are how a user's script enters the shell",
 }
 
 IMPURE = frozenset(
@@ -352,6 +352,13 @@ def test_folders_import_only_those_below_them() -> None:
 def test_each_named_upward_import_exists() -> None:
     upward = [(module, found) for module in MODULES for found in imports(module) if is_upward(module, found)]
     assert [ends for ends in UPWARD if not any(is_between(*one, *ends) for one in upward)] == []
+
+
+def test_no_circle_of_imports_has_more_than_60_files() -> None:
+    """Imports inside functions, and those for types, count too."""
+    graph = networkx.DiGraph((name, found.module) for name in MODULES for found in imports(name))
+    largest = max(networkx.strongly_connected_components(graph), key=len)
+    assert len(largest) <= 60, sorted(largest)
 
 
 def test_pure_modules_touch_nothing_but_their_arguments() -> None:

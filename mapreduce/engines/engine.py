@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.sites import Lifetime, Sites
     from mapreduce.extensions.calls.large_values import LargeValues
     from mapreduce.interfaces.sessions.session import Session
-    from mapreduce.job import Job
     from mapreduce.packing.specs.options import RunOptions
+    from mapreduce.planned import PlannedJob
     from mapreduce.records.inputs.split_planning import InputSource
     from mapreduce.reports.report.result import Result
     from mapreduce.system.sharing.lazy_share import Share
@@ -58,7 +58,7 @@ class Engine(ABC):
     max_steps: int | None = None
 
     @abstractmethod
-    def run(self, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
+    def run(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:
         """Run a job, and wait for its end. `options` are as the user gave them; see `Job.run`."""
 
     @abstractmethod
@@ -78,7 +78,7 @@ class Engine(ABC):
         """Return how many peers could share the key ranges of one part; 0 if the engine joins no ranges."""
         return 0
 
-    def plan_reuse(self, job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
+    def plan_reuse(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
         """Return what a run would reuse; nothing runs. `options` are complete."""
         from mapreduce.engines.local.reuse import plan_only
 
@@ -145,7 +145,7 @@ class Engine(ABC):
 class RunsJobs(Protocol):
     """A value for `on=` that runs jobs itself, such as a user's wrapper of a `Swarm`."""
 
-    def run_job(self, job: Job, inputs: Sequence[str], /, **given: Unpack[RunOptions]) -> Result:
+    def run_job(self, job: PlannedJob, inputs: Sequence[str], /, **given: Unpack[RunOptions]) -> Result:
         """Run a job and fetch its result."""
 
 
@@ -162,7 +162,7 @@ class ThisMachine(Engine):
 
     is_local = True
 
-    def run(self, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
+    def run(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:
         """See `Engine.run`."""
         from mapreduce.engines.local.run import run
 
@@ -195,7 +195,7 @@ class OtherCluster(Engine):
         self._on = on
         self._connections = Connections()
 
-    def run(self, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
+    def run(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:
         """See `Engine.run`."""
         from mapreduce.engines.local.run import run
 
@@ -221,7 +221,7 @@ class OtherCluster(Engine):
         self._connections.close()
 
 
-def workers_of_cluster(job: Job, options: RunOptions) -> ClusterWorkers:
+def workers_of_cluster(job: PlannedJob, options: RunOptions) -> ClusterWorkers:
     """Return what runs a job's tasks on the cluster that `options["on"]` names."""
     from mapreduce.extensions.backends.cluster_executor import ClusterExecutor
 
@@ -239,7 +239,7 @@ class _OfUser(Engine):
         self._runner = runner
         self.max_steps = MAX_STEPS
 
-    def run(self, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
+    def run(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:
         return self._runner.run_job(job, inputs, **options)
 
     def slots(self, workers: int | None, tell: Tell) -> int:  # noqa: ARG002

@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import BadValue, EnvironmentFailed, TaskFailed, UsageError
-from mapreduce.job import Job, Step
 from mapreduce.packing.user_code.code_packing import pack
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import one_line
 from mapreduce.records.outputs.part_workers import EachPart, line_of
 from mapreduce.system.plain_text import size_text
@@ -48,7 +48,9 @@ class FinishingJobs:
         if self._has_failed:
             return None
         try:
-            return self._results(Job(steps={"finish": Step(mapper=mapper)}, name="finish-parts"), parts)
+            return self._results(
+                PlannedJob(steps={"finish": PlannedStep(mapper=mapper)}, name="finish-parts"), parts
+            )
         except BadValue:  # it would fail here too
             raise
         except (EnvironmentFailed, TaskFailed, UsageError) as error:
@@ -62,7 +64,7 @@ class FinishingJobs:
             )
             return None
 
-    def _results(self, job: Job, parts: Sequence[StagedPart]) -> list[Any]:
+    def _results(self, job: PlannedJob, parts: Sequence[StagedPart]) -> list[Any]:
         code = pack(job)
         if original := self._options.get("code"):
             code = replace(code, environment=original.environment)

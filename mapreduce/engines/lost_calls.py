@@ -18,7 +18,7 @@ from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.tasks.division.task_functions import could_cache
 
 if TYPE_CHECKING:
-    from mapreduce.job import Job
+    from mapreduce.planned import PlannedJob
     from mapreduce.reports.traces.trace import AttemptRecord, JobTrace
 
 __all__ = ["name_lost_calls"]
@@ -27,7 +27,7 @@ SLOW_ROW_S = 1e-3
 LEAST_S = 0.5  # a shorter step may only have started its workers
 
 
-def name_lost_calls(error: JobError, job: Job, find_trace: Callable[[], JobTrace]) -> None:
+def name_lost_calls(error: JobError, job: PlannedJob, find_trace: Callable[[], JobTrace]) -> None:
     """Add the advice to the job's error, if there is any. The tasks of a named keep outlive a failure."""
     if job.kept_names or not any(map(could_cache, job.steps.values())):
         return

@@ -14,7 +14,8 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, TypedDict, Unpack
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import STEP_NAME, Job, Mapper, Step, identity
+from mapreduce.job import STEP_NAME, Mapper, Step, identity
+from mapreduce.planned import PlannedStep
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.plain_rows import names_of
 from mapreduce.steps.operations import (
@@ -32,6 +33,7 @@ from mapreduce.steps.step_readers import SideReaders, has_fixed_columns, narrowe
 from mapreduce.system.spelling import closest
 
 if TYPE_CHECKING:
+    from mapreduce.interfaces.jobs import Job
     from mapreduce.records.inputs.split_planning import Reader
 
 __all__ = ["aggregate", "as_step", "count", "distinct", "join", "max", "mean", "min", "sum", "top"]
@@ -187,6 +189,8 @@ def _aggregate(name: str, results: Any, by: Columns, options: Options) -> Job:
 
 
 def _job(function: str, operation: Operation, options: Options) -> Job:
+    from mapreduce.interfaces.jobs import Job
+
     for option in options:
         if option not in Options.__annotations__:
             hint = closest(option, ["by", *Options.__annotations__])
@@ -196,7 +200,7 @@ def _job(function: str, operation: Operation, options: Options) -> Job:
     is_one_group = not operation.key and not isinstance(operation, Distinct)
     if mapper is None:
         operation = replace(operation, undeclared=undeclared(reader, operation))
-    step = Step(
+    step = PlannedStep(
         mapper=mapper,
         reducer=identity,
         reader=reader if mapper is not None else narrowed(reader, operation),

@@ -23,7 +23,8 @@ from dataclasses import replace
 from typing import Any
 
 from mapreduce.errors import BadValue
-from mapreduce.job import Job, Step, identity
+from mapreduce.job import identity
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import Names, Row
 from mapreduce.records.readers.field_types import Rounded, exact_float, rounded
@@ -56,7 +57,7 @@ class CsvFields:
         remedy: Messages name this way to change a column's type.
     """
 
-    def __init__(self, job: Job, step: Step) -> None:
+    def __init__(self, job: PlannedJob, step: PlannedStep) -> None:
         steps = job.steps_with_sides
         step = step.without_sides()
         self._operation = operation = step.operation or Operation(key=())
@@ -172,17 +173,17 @@ def padded(column: str, text: str) -> BadValue:
     )
 
 
-def _readers_of(step: Step) -> tuple[Any, ...]:
+def _readers_of(step: PlannedStep) -> tuple[Any, ...]:
     reader = getattr(step.reader, "reader", step.reader)  # `--limit` wraps it
     return getattr(reader, "sides", (reader,))
 
 
-def _side_readers(step: Step) -> tuple[Any, ...]:
+def _side_readers(step: PlannedStep) -> tuple[Any, ...]:
     """Return the readers behind the right tables of a dataset's broadcast joins."""
     return tuple(getattr(step.mapper, "side_readers", ()))
 
 
-def _readers_before(steps: Mapping[str, Step], step: Step) -> Iterator[Any]:
+def _readers_before(steps: Mapping[str, PlannedStep], step: PlannedStep) -> Iterator[Any]:
     """Yield the readers whose records reach a step."""
     seen: set[str] = set()
     waiting = [step]
@@ -201,7 +202,7 @@ def _warn_of_numeric_keys(names: set[str]) -> None:
         )
 
 
-def _untyped_keys(steps: Mapping[str, Step], step: Step, join: Join) -> tuple[str, ...]:
+def _untyped_keys(steps: Mapping[str, PlannedStep], step: PlannedStep, join: Join) -> tuple[str, ...]:
     """Return the left names of the keys that lack a type on either side of a join."""
     left = replace(step, after=(join.left,))
     right = replace(step, after=(join.right,))
@@ -212,7 +213,9 @@ def _untyped_keys(steps: Mapping[str, Step], step: Step, join: Join) -> tuple[st
     )
 
 
-def _is_untyped(steps: Mapping[str, Step], last: Step, name: str, *, trusts_pairs: bool = True) -> bool:
+def _is_untyped(
+    steps: Mapping[str, PlannedStep], last: PlannedStep, name: str, *, trusts_pairs: bool = True
+) -> bool:
     """Whether strings in a column that a step's operation or reducer gets may be undeclared CSV fields."""
     waiting = [(last, name, False)]
     seen: set[tuple[str, str, bool]] = set()  # joins make the number of paths grow exponentially

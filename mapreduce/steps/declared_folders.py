@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from mapreduce.errors import InputError
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_on_peers, is_ring
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.readers.lake_tables import with_partition_types
@@ -20,7 +20,9 @@ from mapreduce.steps.file_joins import divided_sources
 from mapreduce.steps.step_readers import SideReaders
 
 
-def with_declared_folders(job: Job, step: Step, paths: Sequence[str], *, hidden: bool) -> Step:
+def with_declared_folders(
+    job: PlannedJob, step: PlannedStep, paths: Sequence[str], *, hidden: bool
+) -> PlannedStep:
     """Return a first step that reads these paths, or the same object if no log declares a type for it."""
     reader = step.reader
     try:

@@ -14,14 +14,17 @@ from itertools import count
 from typing import Any
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.job import Job, Step, identity
+from mapreduce.job import identity
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.inputs.split_planning import InputSource, Reader
 from mapreduce.steps.operations import LEFT, RIGHT, Join, Read, depth_of_match
 
 
-def joined_with_file(steps: Mapping[str, Step], last: str, step: Step) -> tuple[dict[str, Step], Step] | None:
+def joined_with_file(
+    steps: Mapping[str, PlannedStep], last: str, step: PlannedStep
+) -> tuple[dict[str, PlannedStep], PlannedStep] | None:
     """Split a join of step `last` with a file into a step that reads the file and a join of two steps.
 
     Returns:
@@ -51,12 +54,12 @@ def joined_with_file(steps: Mapping[str, Step], last: str, step: Step) -> tuple[
     candidates = (f"read-{number}" for number in count(1))
     name = next(name for name in candidates if name not in steps)
     operation = Read(key=join.key, pattern=pattern, use_arrow=join.use_arrow)
-    read = Step(reducer=identity, reader=reader, on_bad_record=step.on_bad_record, operation=operation)
+    read = PlannedStep(reducer=identity, reader=reader, on_bad_record=step.on_bad_record, operation=operation)
     join = replace(join, left=name) if file_side == LEFT else replace(join, right=name)
     return {name: read}, replace(step, reader=None, after=(last, name), operation=join)
 
 
-def _inherited_reader(steps: Mapping[str, Step], key: Names) -> Reader | None:
+def _inherited_reader(steps: Mapping[str, PlannedStep], key: Names) -> Reader | None:
     """Return the reader that all first steps share, or None if they differ.
 
     The joined file has other columns, so only the declared types of the key carry over.
@@ -86,7 +89,9 @@ def _inherited_reader(steps: Mapping[str, Step], key: Names) -> Reader | None:
     return readers.Parquet(folder_types=types)
 
 
-def divided_sources(job: Job, step: Step, sources: Sequence[InputSource]) -> Sequence[InputSource]:
+def divided_sources(
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource]
+) -> Sequence[InputSource]:
     """Return the inputs that a first step reads.
 
     Raises:

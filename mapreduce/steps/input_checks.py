@@ -14,8 +14,8 @@ from dataclasses import replace
 from typing import TypeGuard
 
 from mapreduce.errors import InputError, JobDefinitionError
-from mapreduce.job import Job, Step
 from mapreduce.plan import IDENTIFIED, Split
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import missing_column
 from mapreduce.records.inputs.damage import ignoring_damage
@@ -38,7 +38,7 @@ Warn = Callable[[str], object]
 
 
 def checked_sources(
-    job: Job, sources: Sequence[InputSource], named: Collection[str], remarks: Remarks, warn: Warn
+    job: PlannedJob, sources: Sequence[InputSource], named: Collection[str], remarks: Remarks, warn: Warn
 ) -> list[InputSource]:
     """Return the files that a job is to read.
 
@@ -71,7 +71,7 @@ def checked_sources(
 
 
 def _without_stale_files(
-    job: Job, sources: Sequence[InputSource], named: Collection[str], remarks: Remarks, warn: Warn
+    job: PlannedJob, sources: Sequence[InputSource], named: Collection[str], remarks: Remarks, warn: Warn
 ) -> Sequence[InputSource]:
     """Drop the Parquet files that belong only to earlier versions of a table."""
     parquet_files: list[InputSource] = []
@@ -92,8 +92,8 @@ def _without_stale_files(
 
 
 def _files_by_reader(
-    job: Job, all_sources: Sequence[InputSource]
-) -> Iterator[tuple[Step, Reader | None, Sequence[InputSource]]]:
+    job: PlannedJob, all_sources: Sequence[InputSource]
+) -> Iterator[tuple[PlannedStep, Reader | None, Sequence[InputSource]]]:
     """Yield each first step with its reader and files. A join with two readers comes once per side."""
     for step in job.steps.values():
         if step.after:
@@ -117,7 +117,7 @@ def _check_first_join(join: Join, sources: Sequence[InputSource]) -> None:
             )
 
 
-def _check_later_join(name: str, step: Step, join: Join) -> None:
+def _check_later_join(name: str, step: PlannedStep, join: Join) -> None:
     for side in (LEFT, RIGHT):
         if not any(join.may_match(side, before) for before in step.after):
             raise JobDefinitionError(
@@ -145,7 +145,7 @@ def _folder_examples(files: Sequence[InputSource]) -> dict[str, dict[type, str]]
 
 
 def _check_folders(
-    step: Step,
+    step: PlannedStep,
     reader: readers.Parquet | readers.Csv | readers.JsonLines,
     files: Sequence[InputSource],
     warn: Warn,
@@ -171,7 +171,7 @@ def _check_folders(
             )
 
 
-def _adds_folder_columns(step: Step) -> bool:
+def _adds_folder_columns(step: PlannedStep) -> bool:
     is_ready_made = step.operation is not None and step.mapper is None
     return is_ready_made or getattr(step.inputs, "adds_folder_columns", False)
 
@@ -213,7 +213,7 @@ def _may_have(file: InputSource, column: str) -> bool:
 
 
 def _check_json_fields(
-    step: Step, reader: readers.JsonLines, files: Sequence[InputSource], warn: Warn
+    step: PlannedStep, reader: readers.JsonLines, files: Sequence[InputSource], warn: Warn
 ) -> None:
     """Warn of declared fields that no record has; refuse those that are needed or look misspelt."""
     declared = list(dict.fromkeys([*(reader.columns or ()), *(reader.types or ())]))

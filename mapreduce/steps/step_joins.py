@@ -17,8 +17,9 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue, EnvironmentFailed, JobDefinitionError
-from mapreduce.job import Mapper, Step, identity
+from mapreduce.job import Mapper, identity
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedStep
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.layouts import add_layout
 from mapreduce.records.columns.plain_rows import (
@@ -67,7 +68,7 @@ def join_of_steps(
     mapper: Mapper | None = None,
     partitions: int | None = None,
     wrapped: Names | None = None,
-) -> Step:
+) -> PlannedStep:
     """Return the step that joins the rows of two different steps through the shuffle; see `Join`.
 
     Raises:
@@ -77,7 +78,9 @@ def join_of_steps(
         raise JobDefinitionError(f"join: both tables are step {left!r}; give one of them a step of its own")
     join = _join(left, right, on, right_on, how, (*JOINS, "anti", "semi"))
     join = replace(join, wrapped=wrapped, use_arrow=has_arrow())
-    return Step(mapper=mapper, reducer=identity, partitions=partitions, after=(left, right), operation=join)
+    return PlannedStep(
+        mapper=mapper, reducer=identity, partitions=partitions, after=(left, right), operation=join
+    )
 
 
 def _join(left: str, right: str, on: Columns, right_on: Columns | None, how: str, allowed: Names) -> Join:

@@ -34,12 +34,12 @@ from time import monotonic, thread_time
 from typing import TYPE_CHECKING, BinaryIO, NoReturn, cast
 
 from mapreduce.errors import EnvironmentFailed, JobError, describe_os_error
-from mapreduce.job import Job
 from mapreduce.packing.user_code.inherited import log_outlet
 from mapreduce.packing.user_code.revised import updating
 from mapreduce.packing.user_code.revised.revisions import HASH_SEED, own_hash_seed, revision_in
 from mapreduce.packing.user_code.state.incomplete import completed, is_incomplete
 from mapreduce.packing.user_code.state.kept_analyses import analyses
+from mapreduce.planned import PlannedJob
 from mapreduce.records import compiled
 from mapreduce.records.inputs.names import PIECES
 from mapreduce.records.values import class_lookup
@@ -197,8 +197,8 @@ class _Child:
         self._state = state
         self._drain_output = drain_output
         self._owns_process = state.imports is not None
-        self._job: Job | JobError | None = None  # None until the latest code is loaded
-        self._last_loaded: Job | JobError | None = None
+        self._job: PlannedJob | JobError | None = None  # None until the latest code is loaded
+        self._last_loaded: PlannedJob | JobError | None = None
         self._passed: PassedRows | None = None  # of that job
 
     def serve(self) -> None:
@@ -209,7 +209,7 @@ class _Child:
                 return
             if following is _Next.END:
                 break
-        if self._owns_process and isinstance(self._last_loaded, Job):
+        if self._owns_process and isinstance(self._last_loaded, PlannedJob):
             end_calls(self._last_loaded, self._tell)
 
     def _take(self, message: bytes | StepSetup | CheckOrder | CallOrder | Order) -> _Next:
@@ -245,7 +245,7 @@ class _Child:
         if not is_incomplete(code) and not updating.is_outdated(revision):
             self._loaded()
 
-    def _loaded(self) -> Job | JobError:
+    def _loaded(self) -> PlannedJob | JobError:
         """Return the job of the latest code, or why it cannot be loaded."""
         if self._job is None:
             self._last_loaded = None  # so that it can be freed first
@@ -316,7 +316,9 @@ class _Child:
             return True
         return passed.would_show(setup, order)
 
-    def _attempt(self, job: Job, passed: PassedRows, order: Order) -> tuple[bytes, TaskDone | TaskError]:
+    def _attempt(
+        self, job: PlannedJob, passed: PassedRows, order: Order
+    ) -> tuple[bytes, TaskDone | TaskError]:
         """Run a task by the table of `passed_rows`. Return its packed report, and `ending_of` that."""
         assert self._state.setup is not None, "an order belongs to a step"
         step = self._state.setup.step
@@ -345,7 +347,7 @@ class _Child:
         self._tell(_load_error(error, order))
         return _Next.READ_ON
 
-    def _run_calls(self, job: Job, order: CallOrder) -> CallReport | TaskError:
+    def _run_calls(self, job: PlannedJob, order: CallOrder) -> CallReport | TaskError:
         """Run a batch of calls, and return its last report."""
         state = self._state
         assert state.setup is not None, "an order belongs to a step"
@@ -375,7 +377,7 @@ class _Child:
             self._report_imports(order)
         return answer
 
-    def _run_task(self, job: Job, order: Order) -> bytes:
+    def _run_task(self, job: PlannedJob, order: Order) -> bytes:
         """Run a task, and return its packed report."""
         from mapreduce.tasks.attempts.order_running import run_order
         from mapreduce.tasks.ranges.reducing import Cores
@@ -436,7 +438,7 @@ class _Child:
 
         return supplied(suppliers)
 
-    def _run_copied(self, job: Job, order: Order) -> None:
+    def _run_copied(self, job: PlannedJob, order: Order) -> None:
         """Run a task in a copy of this process, which has loaded the job and done nothing else.
 
         If the copy draws random numbers, the next would draw the same. Seeding it would undo a seed in the

@@ -15,10 +15,10 @@ from typing import TYPE_CHECKING
 from mapreduce.context import TaskContext, task
 from mapreduce.errors import JobError
 from mapreduce.instances import leave_step
-from mapreduce.job import Job
 from mapreduce.packing.user_code.code import Code, replace_job
 from mapreduce.packing.user_code.revised.revisions import Revision
 from mapreduce.packing.user_code.unloading import Unloader
+from mapreduce.planned import PlannedJob
 from mapreduce.records.values.kinds import forget_kinds
 from mapreduce.tasks.call_marks import CallMark, mark_path
 from mapreduce.tasks.copied_classes import CopiedClasses
@@ -100,7 +100,7 @@ class ChildState:
             self._listener.begin_job(code)
             self.recorder = self._listener
 
-    def load(self) -> Job | JobError:
+    def load(self) -> PlannedJob | JobError:
         """Return the job of the latest code, or why it cannot be loaded."""
         assert self.code is not None, "the parent sends it first"
         if self.imports is None:
@@ -115,7 +115,7 @@ class ChildState:
         with self._watching_reads(self.code):
             job = load_as_the_script(self.code, None)
         self._classes.note()
-        if isinstance(job, Job):  # a pool's workers keep their state, as standard ones do
+        if isinstance(job, PlannedJob):  # a pool's workers keep their state, as standard ones do
             self._is_unloading_due = not getattr(job.steps[job.last_step].mapper, "runs_calls", False)
         return job
 
@@ -128,7 +128,7 @@ class ChildState:
         read_watch.watch_job(code)
         return read_watch.setting_up()
 
-    def needs_new_process(self, loaded: Callable[[], Job | JobError]) -> bool:
+    def needs_new_process(self, loaded: Callable[[], PlannedJob | JobError]) -> bool:
         """Whether user modules cannot be imported again here, as when one registers a name in a library.
 
         A new process has unloaded nothing, so it reports an error that has another cause.

@@ -30,10 +30,10 @@ from typing import Any, NamedTuple
 from mapreduce.concurrency import dataset_stages
 from mapreduce.context import task
 from mapreduce.instances import is_mapper_class
-from mapreduce.job import Step
 from mapreduce.packing.specs.whole_tasks import OF_STATE
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.row_state import may_change_state
+from mapreduce.planned import PlannedStep
 from mapreduce.records.readers.binary import FunctionReader
 from mapreduce.tasks.calls.row_snapshots import can_change
 from mapreduce.tasks.division.task_functions import calls_of
@@ -50,7 +50,7 @@ class _Function(NamedTuple):
     gets_rows: bool = True
 
 
-def may_have_state(step: Step, kind: str) -> bool:
+def may_have_state(step: PlannedStep, kind: str) -> bool:
     """Whether a task of this kind ("map", "reduce" or "sample") may leave its rows behind in memory."""
     unclear = []
     for one, functions, whole in _sides(step, kind):
@@ -66,7 +66,7 @@ def may_have_state(step: Step, kind: str) -> bool:
     return _may_change_state(unclear, step)
 
 
-def may_remember_rows(step: Step, calls: Mapping[int, int], *, is_first_record: bool) -> bool:
+def may_remember_rows(step: PlannedStep, calls: Mapping[int, int], *, is_first_record: bool) -> bool:
     """Whether the state of a dataset's map task may hold more than one row of a function.
 
     Args:
@@ -87,7 +87,7 @@ def may_remember_rows(step: Step, calls: Mapping[int, int], *, is_first_record: 
     return _may_change_state(functions, step)
 
 
-def may_hold_objects(step: Step, kind: str) -> bool:
+def may_hold_objects(step: PlannedStep, kind: str) -> bool:
     """Whether such a task's functions may have a client or a model, whatever the user has declared."""
     sides = list(_sides(step, kind))
     functions = [one.function for _, some, _ in sides for one in some]
@@ -101,14 +101,14 @@ def may_hold_objects(step: Step, kind: str) -> bool:
         return True
 
 
-def _may_change_state(functions: list[Any], step: Step) -> bool:
+def _may_change_state(functions: list[Any], step: PlannedStep) -> bool:
     try:
         return bool(functions) and may_change_state(functions, once_empty=step.empty_names)
     except Exception:  # any object may have a class that raises anything
         return True
 
 
-def _sides(step: Step, kind: str) -> Iterator[tuple[Step, list[_Function], str]]:
+def _sides(step: PlannedStep, kind: str) -> Iterator[tuple[PlannedStep, list[_Function], str]]:
     """Yield each step that such a task runs, with its functions and the option that keeps the task whole."""
     hooks = _users(step.setup, step.teardown)
     if kind == "reduce":
@@ -125,7 +125,7 @@ def _sides(step: Step, kind: str) -> Iterator[tuple[Step, list[_Function], str]]
         yield replace(one, divisible=None) if is_of_functions else one, list(_readers(one)), one.whole_maps
 
 
-def _readers(step: Step) -> Iterator[_Function]:
+def _readers(step: PlannedStep) -> Iterator[_Function]:
     """Yield the user's code that reads a step's files. A join has a reader for each side."""
     sides = getattr(step.reader, "sides", ()) if is_ours(type(step.reader)) else ()
     for reader in sides or (step.reader,):

@@ -19,7 +19,7 @@ import msgpack
 from mapreduce.context import task as context
 from mapreduce.errors import Interrupted
 from mapreduce.instances import leave_step
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 from mapreduce.reports.traces.sampler import stop_sampler
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks import task_files
@@ -62,7 +62,7 @@ class InlineExecutor:
         cpu_s, peak_memory_bytes: They stay 0, because they count only child processes.
     """
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: PlannedJob) -> None:
         self._job = job
         self._setup: StepSetup | None = None
         self._shared: SharedRuns | None = None

@@ -10,7 +10,6 @@ import sys
 from functools import partial
 
 from mapreduce.errors import JobError
-from mapreduce.job import Job
 from mapreduce.packing.user_code import held_sources
 from mapreduce.packing.user_code.code import Code, carried_module, executing_user_code, unpack
 from mapreduce.packing.user_code.inherited.preamble import setup_in, without_setup
@@ -19,6 +18,7 @@ from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.repeated_imports import protecting_files
 from mapreduce.packing.user_code.revised import updating
 from mapreduce.packing.user_code.revised.revisions import Revision
+from mapreduce.planned import PlannedJob
 from mapreduce.system.difference_rule import Difference, report_prevented
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.system.warning_lines import warn
@@ -28,7 +28,7 @@ from mapreduce.tasks.shared_folder import adopt_script, current_folder
 __all__ = ["load", "load_as_the_script"]
 
 
-def load_as_the_script(code: Code, revision: Revision | None) -> Job | JobError:
+def load_as_the_script(code: Code, revision: Revision | None) -> PlannedJob | JobError:
     """Return the job or its error, in a process of its own. Its imports protect the user's files."""
     with protecting_files(partial(_is_users, code), hooks.unheard) as findings:
         job = _load_with_setup(code, revision)
@@ -62,7 +62,7 @@ def _has_submitters_files(code: Code) -> bool:
     return os.path.isdir(origin) and not os.path.exists(os.path.join(origin, MOUNT_POINT))
 
 
-def _load_with_setup(code: Code, revision: Revision | None) -> Job | JobError:
+def _load_with_setup(code: Code, revision: Revision | None) -> PlannedJob | JobError:
     setup = setup_in(code.job)
     if setup is None:
         return load(code, revision)
@@ -75,7 +75,9 @@ def _load_with_setup(code: Code, revision: Revision | None) -> Job | JobError:
     return job
 
 
-def _load_without_arguments(code: Code, revision: Revision | None, first_error: JobError) -> Job | JobError:
+def _load_without_arguments(
+    code: Code, revision: Revision | None, first_error: JobError
+) -> PlannedJob | JobError:
     """Try again, since a module may open a file that an argument names and only the client has.
 
     The globals that depend on the arguments come with the job
@@ -92,7 +94,7 @@ def _load_without_arguments(code: Code, revision: Revision | None, first_error: 
     return job
 
 
-def load(code: Code, revision: Revision | None = None) -> Job | JobError:
+def load(code: Code, revision: Revision | None = None) -> PlannedJob | JobError:
     """Return the job, or the error that answers its first order."""
     try:
         is_update = updating.can_update(revision)
@@ -112,8 +114,8 @@ def load(code: Code, revision: Revision | None = None) -> Job | JobError:
         return error
 
 
-def _opened_in_place(code: Code) -> Job:
+def _opened_in_place(code: Code) -> PlannedJob:
     held_sources.serve(code.sources)
     with executing_user_code(code.file or "the job"):
-        job: Job = opened(without_setup(code.job))
+        job: PlannedJob = opened(without_setup(code.job))
     return job

@@ -39,7 +39,7 @@ import os
 from collections.abc import Iterable
 
 from mapreduce.fragments import Restart
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.noticing.notices import URGENT, Notice
 from mapreduce.tasks.orders import (
@@ -60,7 +60,7 @@ __all__ = ["PassedRows", "restart_after", "with_warning"]
 class PassedRows:
     """The tasks that this process has run since it has loaded a job."""
 
-    def __init__(self, job: Job) -> None:
+    def __init__(self, job: PlannedJob) -> None:
         self._job = job
         # By step and kind, the attempt of each (work directory, task). A later job has another directory, and
         # finds this one's code still loaded only if its session wants the state.

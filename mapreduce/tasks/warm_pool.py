@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from mapreduce.job import Job
 from mapreduce.packing.user_code.code import Code
+from mapreduce.planned import PlannedJob
 from mapreduce.tasks.child_pool import ChildPool
 from mapreduce.tasks.loads import packed_code
 from mapreduce.tasks.orders import StepSetup, TaskDone
@@ -33,7 +33,7 @@ class WarmChildPool(ChildPool):
         self.memory_bytes = memory_bytes
         self.before_end: Callable[[ChildPool], None] = lambda _: None
 
-    def begin_job(self, job: Job, code: Code, *, stays_loaded: bool = False) -> None:
+    def begin_job(self, job: PlannedJob, code: Code, *, stays_loaded: bool = False) -> None:
         """Make all further steps belong to this job. With `stays_loaded`, equal code is not loaded again."""
         for _ in super().wait(0):  # removes children that died while they were idle
             pass

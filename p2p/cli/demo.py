@@ -18,10 +18,10 @@ import click
 
 from mapreduce.errors import JobError
 from mapreduce.interfaces.cli.console import Command, interruptible
-from mapreduce.job import Job
 from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code import Code
 from mapreduce.plan import DEFAULT_REPLICAS
+from mapreduce.planned import PlannedJob
 from mapreduce.system.work_directory import WorkDirectory
 from p2p.chaos.plan import Fault, Role
 from p2p.chaos.ring import ChaosRing
@@ -129,7 +129,7 @@ def _followed(storm: Storm, handle: JobHandle) -> JobView:
     return handle.status()
 
 
-def _alone(job: Job, code: Code, inputs: list[str]) -> bytes:
+def _alone(job: PlannedJob, code: Code, inputs: list[str]) -> bytes:
     """Return what the embedded engine gives."""
     from mapreduce.engines.local.run import run
 

@@ -26,8 +26,8 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.sites import Lifetime, Sites
     from mapreduce.extensions.calls.large_values import LargeValues
     from mapreduce.interfaces.sessions.session import Session
-    from mapreduce.job import Job
     from mapreduce.packing.specs.options import RunOptions
+    from mapreduce.planned import PlannedJob
     from mapreduce.records.inputs.split_planning import InputSource
     from mapreduce.reports.report.result import Result
     from mapreduce.system.sharing.lazy_share import Share
@@ -75,7 +75,7 @@ class RingEngine(Engine):
         self._recent_until = -inf
         self._shares_files = False
 
-    def run(self, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
+    def run(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:
         """See `Swarm.run_job`."""
         return self._runner.run_job(job, inputs, **options)
 
@@ -109,7 +109,7 @@ class RingEngine(Engine):
         addresses.contact.lines = lines_to(self._keys, self._swarm.peers)
         return addresses
 
-    def plan_reuse(self, job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
+    def plan_reuse(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
         """See `Swarm.plan_reuse`."""
         return self._swarm.plan_reuse(job, inputs, options)
 

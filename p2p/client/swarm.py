@@ -25,7 +25,6 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from mapreduce.engines.engine import Engine, Ring, RunsJobs
 from mapreduce.errors import BadKey, BadValue, JobDefinitionError, TaskFailed, UsageError
-from mapreduce.job import Job
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.configuring import check_call, configured, for_swarm
 from mapreduce.packing.specs.options import (
@@ -37,6 +36,7 @@ from mapreduce.packing.specs.options import (
     without_effect,
 )
 from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_VARIABLE
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import ring_name
 from mapreduce.reports.report.job_report import reuse_text
 from mapreduce.reports.report.result import Result
@@ -61,6 +61,7 @@ from p2p.transport.saved_ring import default_ring
 
 if TYPE_CHECKING:
     from mapreduce.engines.kept.reuse_planning import ReusePlan
+    from mapreduce.interfaces.jobs import Job
     from mapreduce.reports.traces.trace import JobSummary
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
@@ -122,7 +123,7 @@ class Swarm(Ring):
 
     def submit(
         self,
-        job: Job,
+        job: Job | PlannedJob,
         inputs: str | os.PathLike[str] | Sequence[str | os.PathLike[str]] = (),
         *more_inputs: str | os.PathLike[str],
         **options: Unpack[SubmitOptions],
@@ -150,7 +151,7 @@ class Swarm(Ring):
         """
         from p2p.client.receiving.delivery import print_message
 
-        if not isinstance(job, Job):
+        if not isinstance(job, PlannedJob):
             raise TypeError(f"job: expected a Job, got {job!r}; 'ringreduce submit' takes the name of a file")
         paths = check_call(job, inputs, options) + check_call(job, more_inputs, {})
         complete = checked(options, SubmitOptions)
@@ -162,7 +163,7 @@ class Swarm(Ring):
             undo.pop_all()
         return self._handle(handle)
 
-    def run_job(self, job: Job, inputs: Sequence[str], **given: Unpack[RunOptions]) -> Result:
+    def run_job(self, job: PlannedJob, inputs: Sequence[str], **given: Unpack[RunOptions]) -> Result:
         """Run a job and fetch its result. Call it as `job.run(inputs, on=ring)`."""
         from p2p.client.receiving.delivery import DeliveringHandle, print_message, run_to_end
 
@@ -231,7 +232,7 @@ class Swarm(Ring):
             tell(ReuseLine(f"{', '.join(job.kept_names)}: {reuse_text(report)}").about(*job.kept_names))
         return result
 
-    def plan_reuse(self, job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
+    def plan_reuse(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
         """Return what a run would reuse. Call it as `dataset.explain()`."""
         job, code = for_swarm(*configured(job, options, inputs), None)
         options["code"] = code
@@ -419,7 +420,7 @@ class Swarm(Ring):
 
 def _submit(
     client: SubmitClient,
-    job: Job,
+    job: PlannedJob,
     inputs: Sequence[str],
     options: RunOptions,
     tell: Callable[[str], Any],

@@ -15,6 +15,7 @@ import ringreduce as rr
 from mapreduce.concurrency import limit_of_maps, limit_of_reduces
 from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage, TableChain
 from mapreduce.interfaces.datasets.functions import Call
+from mapreduce.planned import PlannedStep
 from mapreduce.system.warning_lines import forget_warnings
 from mapreduce.tasks.division.task_functions import function_of_maps, function_of_reduces
 
@@ -57,24 +58,24 @@ def test_a_wrong_limit_is_refused_where_it_is_given(wrong: Any) -> None:
 
 def test_a_job_of_steps_does_not_drop_its_limit() -> None:
     with pytest.raises(rr.JobDefinitionError, match="give concurrency= to each Step"):
-        rr.Job(steps={"only": rr.Step(mapper=keyed)}, concurrency=2)
+        rr.Job(steps={"only": PlannedStep(mapper=keyed)}, concurrency=2)
 
 
 def test_the_lowest_limit_follows_its_function_into_any_task() -> None:
     stages = tuple(Stage(Call("map", str, concurrency=limit)) for limit in (5, None, 3))
     for mapper in (Chain(stages), TableChain(stages), RecordChain(Chain(stages))):
-        step = rr.Step(mapper=mapper)
-        steps = step, rr.Step(sides={"left": step}), rr.Step(then=step)
+        step = PlannedStep(mapper=mapper)
+        steps = step, PlannedStep(sides={"left": step}), PlannedStep(then=step)
         assert [(limit_of_maps(one), limit_of_reduces(one)) for one in steps] == [(3, 0), (3, 0), (0, 3)]
 
 
 def test_a_limit_allows_side_effects_in_fragments_but_no_state() -> None:
-    step = rr.Step(mapper=keyed, reducer=slow_reducer, concurrency=2)
+    step = PlannedStep(mapper=keyed, reducer=slow_reducer, concurrency=2)
     assert not function_of_maps(step).is_checked
     assert not function_of_reduces(step).is_checked
-    assert function_of_maps(rr.Step(mapper=numbered, concurrency=2)).is_checked
-    assert function_of_maps(rr.Step(mapper=keyed, concurrency=1)).is_checked
-    assert "has a setup" in function_of_maps(rr.Step(mapper=keyed, setup=list, concurrency=2))
+    assert function_of_maps(PlannedStep(mapper=numbered, concurrency=2)).is_checked
+    assert function_of_maps(PlannedStep(mapper=keyed, concurrency=1)).is_checked
+    assert "has a setup" in function_of_maps(PlannedStep(mapper=keyed, setup=list, concurrency=2))
 
 
 def test_one_call_runs_at_a_time_and_too_few_slots_are_named_once(capfd: pytest.CaptureFixture[str]) -> None:

@@ -13,6 +13,7 @@ import pytest
 from mapreduce import FixedLength, Job, Pairs, Step, Text, TotalOrder, WholeFile, batch, identity
 from mapreduce.errors import JobDefinitionError
 from mapreduce.job import batch_kind
+from mapreduce.planned import PlannedStep
 
 
 def mapper(record: Any) -> Any:
@@ -38,7 +39,7 @@ def refusal(make: Callable[[], Any]) -> str:
 
 def test_a_mapper_and_a_reducer_make_a_job_of_one_step() -> None:
     job = Job(mapper, reducer, name="count")
-    assert job.steps == {"count": Step(mapper=mapper, reducer=reducer)}
+    assert job.steps == {"count": PlannedStep(mapper=mapper, reducer=reducer)}
     assert (job.name, job.last_step, job.max_attempts) == ("count", "count", 3)
 
 
@@ -78,8 +79,8 @@ def test_side_files_are_known_by_their_last_component(given: Any, kept: dict[str
 
 
 def test_a_step_tells_how_many_bad_records_it_bears() -> None:
-    assert Step(mapper=mapper).skip_limit == 0
-    assert Step(mapper=mapper, on_bad_record="skip:12").skip_limit == 12
+    assert PlannedStep(mapper=mapper).skip_limit == 0
+    assert PlannedStep(mapper=mapper, on_bad_record="skip:12").skip_limit == 12
 
 
 def test_batch_marks_a_mapper_with_its_kind() -> None:
@@ -356,8 +357,8 @@ def following(**more: Any) -> Job:
 def test_then_makes_the_second_job_read_the_first() -> None:
     job = Job(mapper, reducer, name="count").then(following(name="top"))
     assert job.steps == {
-        "count": Step(mapper=mapper, reducer=reducer),
-        "top": Step(mapper=pair_mapper, reducer=reducer, after=("count",)),
+        "count": PlannedStep(mapper=mapper, reducer=reducer),
+        "top": PlannedStep(mapper=pair_mapper, reducer=reducer, after=("count",)),
     }
     assert (job.name, job.last_step) == ("count", "top")
 
@@ -442,3 +443,9 @@ def test_an_input_may_be_a_path(tmp_path: Path) -> None:
     (tmp_path / "in.txt").write_text("a\n")
     with Job(lambda line: [(line, 1)]).run(tmp_path / "in.txt") as result:
         assert list(result) == [("a", 1)]
+
+
+def test_a_users_step_has_only_the_fields_that_the_manual_names() -> None:
+    members = {name for name in dir(Step) if not name.startswith("_")}
+    assert len(members) == 19
+    assert members.isdisjoint({"may_merge", "may_shrink", "has_caches", "has_fallback"})

@@ -11,7 +11,8 @@ import numpy as np
 import pytest
 
 from mapreduce.errors import JobDefinitionError, TaskFailed
-from mapreduce.job import Job, batch
+from mapreduce.interfaces.jobs import Job
+from mapreduce.job import batch
 from mapreduce.packing.specs.configuring import configured
 from mapreduce.packing.specs.options import checked
 from mapreduce.packing.user_code.code import replace_job

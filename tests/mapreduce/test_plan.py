@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Job, Step, identity
+from mapreduce.interfaces.jobs import Job
+from mapreduce.job import identity
 from mapreduce.plan import (
     BYTES_PER_PARTITION,
     MAX_DEFAULT_PARTITIONS,
@@ -16,11 +17,12 @@ from mapreduce.plan import (
     default_partitions,
     execution_order,
 )
+from mapreduce.planned import PlannedStep
 
 
-def graph(**after: str) -> dict[str, Step]:
+def graph(**after: str) -> dict[str, PlannedStep]:
     """Make steps, each given by the names it reads."""
-    return {name: Step(reducer=identity, after=tuple(names.split())) for name, names in after.items()}
+    return {name: PlannedStep(reducer=identity, after=tuple(names.split())) for name, names in after.items()}
 
 
 @pytest.mark.parametrize(
@@ -35,7 +37,7 @@ def graph(**after: str) -> dict[str, Step]:
         graph(a="", twice="a a"),
     ],
 )
-def test_a_graph_that_ends_in_one_step_is_a_job(steps: dict[str, Step]) -> None:
+def test_a_graph_that_ends_in_one_step_is_a_job(steps: dict[str, PlannedStep]) -> None:
     check_graph(steps)
 
 
@@ -67,7 +69,7 @@ def test_a_graph_that_ends_in_one_step_is_a_job(steps: dict[str, Step]) -> None:
     ],
 )
 def test_a_graph_that_is_no_job_is_refused_by_the_names_of_its_steps(
-    steps: dict[str, Step], message: str
+    steps: dict[str, PlannedStep], message: str
 ) -> None:
     with pytest.raises(JobDefinitionError) as refused:
         check_graph(steps)
@@ -99,7 +101,7 @@ def test_any_graph_without_circles_has_an_order(reads: list[set[int]], random: o
     written = list(names)
     random.shuffle(written)  # type: ignore[attr-defined]
     steps = {
-        name: Step(reducer=identity, after=tuple(before for before, after in edges if after == name))
+        name: PlannedStep(reducer=identity, after=tuple(before for before, after in edges if after == name))
         for name in written
     }
     order = execution_order(steps)
@@ -115,7 +117,7 @@ def test_the_check_agrees_with_the_definition_of_a_job(edges: list[tuple[int, in
     drawn.add_nodes_from(range(count))
     drawn.add_edges_from(edges)
     steps = {
-        f"s{number}": Step(
+        f"s{number}": PlannedStep(
             reducer=identity, after=tuple(f"s{before}" for before, to in edges if to == number)
         )
         for number in range(count)

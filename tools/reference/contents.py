@@ -67,15 +67,11 @@ ONLY_RETURNED = "Dataset JobEvent JobHandle JobTrace Progress Result Session Swa
 # Members and parameters that are left out. So are all methods of the readers.
 INTERNAL = {
     "Csv": "inferred",
-    "Job": "steps_with_sides kept_names keeps needs_inputs without_inputs check_inputs",
+    "Job": "has_caches steps_with_sides kept_names keeps needs_inputs without_inputs check_inputs",
     "Parquet": "optional_columns sampled_schemas",
     "RunOptions": "kept code on_part",
     "Session": "pickled shared initializer stays_loaded kept sibling slots slots_for_slices tell "
     "mention_idle_ring with_initializer flowing guard_threads",
-    "Step": "operation limit gives_tables keep pickles other_rows pieces initializer slices then sides "
-    "skips_damaged_files only_measures uses_tables skip_limit map_only without_sides is_sliceable "
-    "whole_maps whole_reduces pieces_per_task width piece_width split_width cuts is_declared_by_run "
-    "empty_names exact_rows",
     "SubmitOptions": "kept code",
     "Swarm": "run_job plan_reuse as_engine client",
     "SwarmResult": "deliver fetch_parts",

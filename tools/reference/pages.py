@@ -77,7 +77,7 @@ def _members(name: str) -> dict[str, Any]:
     kind = value if inspect.isclass(value) else type(value)
     return {
         member: method
-        for base in (kind.__mro__ if name == "Dataset" else [kind])  # its bases only divide its source
+        for base in (kind.__mro__ if name in ("Dataset", "Job") else [kind])  # bases only divide their source
         for member, method in vars(base).items()
         if inspect.isfunction(method) or isinstance(method, property | cached_property)
         if not member.startswith("_") or (member == "__iter__" and method.__doc__)

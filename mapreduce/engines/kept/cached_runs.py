@@ -25,13 +25,13 @@ from mapreduce.engines.kept.one_action import running_action
 from mapreduce.engines.kept.versions import Version, version_of
 from mapreduce.engines.kept.versions.lookalikes import or_lookalike
 from mapreduce.errors import JobError, RingreduceError, TaskFailed
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.packing.user_code.blanks import blanked, sending
 from mapreduce.packing.user_code.code_packing import refuse_while_loading, repack
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.state.reach import Walk
 from mapreduce.plan import DEFAULT_KEEP_IN, OWN_SIDE_FILE
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.system.line_starts import say
 from mapreduce.system.warning_lines import PREFIX
 from mapreduce.tasks.caching.cached import Cached
@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 __all__ = ["JobCaches", "has_versions", "run_with_caches"]
 
 
-def run_with_caches(engine: Engine, job: Job, inputs: Sequence[str], options: RunOptions) -> Result:
+def run_with_caches(engine: Engine, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:
     """Like `Engine.run`, for a job that has caches."""
     refuse_while_loading()  # before it waits for a lock that its own job may hold
     options = options.copy()
@@ -63,7 +63,7 @@ def run_with_caches(engine: Engine, job: Job, inputs: Sequence[str], options: Ru
     return result
 
 
-def has_versions(job: Job) -> bool:
+def has_versions(job: PlannedJob) -> bool:
     """Whether a job has been through `JobCaches.opened_for`."""
     return all(cached.version for cached in _caches_of(job))
 
@@ -81,7 +81,7 @@ class JobCaches:
         self._uses: dict[str, CacheUse] = {}
         self._before: dict[str, Summary] = {}
 
-    def await_same_work(self, job: Job, inputs: Sequence[str], options: RunOptions) -> None:
+    def await_same_work(self, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> None:
         """Wait for running jobs that would pay for the same rows. A look at a few rows waits for none."""
         if _limit_of(job, options):
             return
@@ -98,7 +98,7 @@ class JobCaches:
             f"now, end it with '{command} {other[:12]}'"
         )
 
-    def opened_for(self, job: Job, options: RunOptions) -> Job:
+    def opened_for(self, job: PlannedJob, options: RunOptions) -> PlannedJob:
         """Return the job with the version and location of each cache, and update the option `code`."""
         # A job that computes a lost keep again runs its code as it was packed then.
         is_packed = has_versions(job) and options.get("code") is not None
@@ -120,15 +120,15 @@ class JobCaches:
             options["code"] = repack(job, code)
         return job
 
-    def described(self, job: Job, options: RunOptions) -> list[str]:
+    def described(self, job: PlannedJob, options: RunOptions) -> list[str]:
         """Say what each cache has for the job, and what a run would warn of. Nothing is stored."""
         uses = self._uses_of(self._with_versions(job, options), options)
         return [line for use in uses.values() for line in use.described()]
 
-    def _with_versions(self, job: Job, options: RunOptions) -> Job:
+    def _with_versions(self, job: PlannedJob, options: RunOptions) -> PlannedJob:
         params = {**job.params, **(options.get("params") or {})}
 
-        def versioned(step: Step, cached: Cached, function: object, arguments: int) -> Cached:
+        def versioned(step: PlannedStep, cached: Cached, function: object, arguments: int) -> Cached:
             version_with = partial(_version_in, step, function, arguments, params)
             version = version_with(None)
             if options.get("inline"):
@@ -142,7 +142,7 @@ class JobCaches:
         steps = {name: _with_caches(step, partial(versioned, step)) for name, step in job.steps.items()}
         return replace(job, steps=steps)
 
-    def _uses_of(self, job: Job, options: RunOptions) -> dict[str, CacheUse]:
+    def _uses_of(self, job: PlannedJob, options: RunOptions) -> dict[str, CacheUse]:
         action = running_action()
         limit = (_limit_of(job, options) or None) if action.limit is None else action.limit
         occasion = Occasion(
@@ -240,22 +240,22 @@ class JobCaches:
         self._tell(f"{PREFIX}cache {cached.name!r} {text}")
 
 
-def _caches_of(job: Job) -> list[Cached]:
+def _caches_of(job: PlannedJob) -> list[Cached]:
     mappers: list[Any] = [step.mapper for step in job.steps.values() if step.has_caches]
     return [cached for mapper in mappers for cached in mapper.caches]
 
 
-def _limit_of(job: Job, options: RunOptions) -> int:
+def _limit_of(job: PlannedJob, options: RunOptions) -> int:
     """Return how many rows are wanted; 0 for all."""
     limits = [getattr(step.mapper, "limit", None) for step in job.steps.values()]
     return max(limit or 0 for limit in (options.get("limit"), *limits))
 
 
-def _sources_of(job: Job, inputs: Sequence[str]) -> list[str]:
+def _sources_of(job: PlannedJob, inputs: Sequence[str]) -> list[str]:
     return sorted({*inputs, *(one for step in job.steps.values() for one in _sources(step))})
 
 
-def _sources(step: Step) -> Iterator[str]:
+def _sources(step: PlannedStep) -> Iterator[str]:
     """Yield what a step reads: its paths, or the number of its items with the first of them."""
     inputs = own_inputs(step)
     yield from inputs.paths
@@ -265,14 +265,18 @@ def _sources(step: Step) -> Iterator[str]:
         yield from _sources(side)
 
 
-def _with_caches(step: Step, completed: Callable[[Cached, object, int], Cached]) -> Step:
+def _with_caches(step: PlannedStep, completed: Callable[[Cached, object, int], Cached]) -> PlannedStep:
     """No rule moves a cached function into `then` or `sides`, since its step has options."""
     mapper: Any = step.mapper
     return replace(step, mapper=mapper.with_caches(completed)) if step.has_caches else step
 
 
 def _version_in(
-    step: Step, function: object, arguments: int, params: Mapping[str, object], sent_classes: set[str] | None
+    step: PlannedStep,
+    function: object,
+    arguments: int,
+    params: Mapping[str, object],
+    sent_classes: set[str] | None,
 ) -> Version:
     own = version_of(function, arguments, params, sent_classes)
     if step.initializer is None:
@@ -296,7 +300,7 @@ def _is_refused(function: object) -> bool:
     return bool(script_globals_among(walk.copied_objects(), {}))
 
 
-def _side_files(job: Job) -> dict[str, str]:
+def _side_files(job: PlannedJob) -> dict[str, str]:
     """Return a digest of each of the user's side files that lies on this machine."""
     digests = {}
     for name, path in job.side_files.items():

@@ -30,7 +30,7 @@ from typing import Any, NamedTuple
 from xxhash import xxh3_128_hexdigest
 
 from mapreduce.engines.kept.file_contents import digest_of
-from mapreduce.engines.kept.parts import FORMAT, Note, Part, PlannedStep, Record, digest
+from mapreduce.engines.kept.parts import FORMAT, Note, Part, Record, StepReuse, digest
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.optional_files import bytes_in, names_in
@@ -100,7 +100,7 @@ class KeptDirectory:
 
     # -- what planning asks ----------------------------------------------------------------------------
 
-    def find(self, step: PlannedStep, wanted: Callable[[str], bool]) -> Mapping[str, Sequence[Part]]:
+    def find(self, step: StepReuse, wanted: Callable[[str], bool]) -> Mapping[str, Sequence[Part]]:
         """See `mapreduce.engines.kept.parts.Store`."""
         found: dict[str, list[Part]] = {}
         for key, stem, fields in self._stored(step, ".task", wanted):
@@ -110,14 +110,14 @@ class KeptDirectory:
             found.setdefault(key, []).append(part)
         return found
 
-    def notes(self, step: PlannedStep) -> Sequence[Note]:
+    def notes(self, step: StepReuse) -> Sequence[Note]:
         """See `mapreduce.engines.kept.parts.Store`."""
         notes = self._stored(step, ".note", step.key.__eq__)
         return [
             Note(keys, tallies, _opened(used), f"{stem}.note") for _, stem, (keys, tallies, used) in notes
         ]
 
-    def renew(self, steps: Iterable[PlannedStep]) -> None:
+    def renew(self, steps: Iterable[StepReuse]) -> None:
         """Mark what a plan relies on as used."""
         for step in steps:
             paths = [f"{part.place.rsplit('.', 2)[0]}.task" for part in step.parts.values()]
@@ -125,19 +125,19 @@ class KeptDirectory:
                 with suppress(OSError):
                     os.utime(path)
 
-    def last_ingredients(self, step: PlannedStep) -> Mapping[str, str] | None:
+    def last_ingredients(self, step: StepReuse) -> Mapping[str, str] | None:
         """See `mapreduce.engines.kept.parts.Store`."""
         found: Mapping[str, str] | None = self._read(self._last_path(step))
         return found
 
-    def _last_path(self, step: PlannedStep) -> str:
+    def _last_path(self, step: StepReuse) -> str:
         return os.path.join(self._root, step.kept_as, "last", f"{step.name}.last")
 
     def stamps(self, _peer: str, _uses: Sequence[Any]) -> None:
         """See `mapreduce.engines.kept.parts.Store`."""
 
     def _stored(
-        self, step: PlannedStep, ending: str, wanted: Callable[[str], bool]
+        self, step: StepReuse, ending: str, wanted: Callable[[str], bool]
     ) -> Iterator[tuple[str, str, Any]]:
         """Yield the key, the path without its ending, and the content of small files, the last used first."""
         folder = os.path.join(self._root, step.kept_as, step.group)
@@ -190,7 +190,7 @@ class KeptDirectory:
             self._temporary = WorkDirectory(self.temp_dir)
         return os.path.join(self._temporary.path, os.urandom(12).hex())
 
-    def add(self, step: PlannedStep | None, task: int, part: Part, *, may_link: bool) -> Part:
+    def add(self, step: StepReuse | None, task: int, part: Part, *, may_link: bool) -> Part:
         """Store a task's part, whose `place` is a local file; without `step`, for this session only."""
         place = linked if may_link else shutil.copyfile
         if step is None:
@@ -205,12 +205,12 @@ class KeptDirectory:
         self._checked[path] = stamp_of(path)[:3]
         return part._replace(place=path)
 
-    def add_note(self, step: PlannedStep, note: Note) -> None:
+    def add_note(self, step: StepReuse, note: Note) -> None:
         """Store the note of a step whose parts are all here."""
         path = os.path.join(self._folder(step), f"{step.key}-{digest(note.record)[:16]}.note")
         self._write(path, [note.keys, note.tallies, _as_text(note.record)])
 
-    def add_ingredients(self, step: PlannedStep) -> None:
+    def add_ingredients(self, step: StepReuse) -> None:
         """Let the next run say what it has that is different."""
         if self.last_ingredients(step) != step.ingredients:
             with suppress(OSError):
@@ -218,7 +218,7 @@ class KeptDirectory:
                 os.makedirs(os.path.dirname(path), exist_ok=True)
                 self._write(path, step.ingredients)
 
-    def _folder(self, step: PlannedStep) -> str:
+    def _folder(self, step: StepReuse) -> str:
         folder = os.path.join(self._root, step.kept_as, step.group)
         os.makedirs(folder, exist_ok=True)
         self.has_grown = True

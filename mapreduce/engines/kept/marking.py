@@ -26,16 +26,17 @@ from typing import Any
 
 from mapreduce.engines.kept.fingerprints import own_definitions
 from mapreduce.errors import UsageError
-from mapreduce.job import MAP_SIDE, Job, Keep, Step, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.plan import execution_order, lineage
+from mapreduce.planned import MAP_SIDE, Keep, PlannedJob, PlannedStep
 
 __all__ = ["marked", "row_classes"]
 
 _NAME_CHARS = 64
 
 
-def marked(job: Job, options: JobOptions) -> Job:
+def marked(job: PlannedJob, options: JobOptions) -> PlannedJob:
     """Return the job with the option `keep` applied to all its steps, and its kept first steps cut in two.
 
     Raises:
@@ -52,7 +53,7 @@ def marked(job: Job, options: JobOptions) -> Job:
     if isinstance(records, Iterable) and iter(records) is records:
         options["records"] = list(records)  # they are read twice
     _keep_inputs_of_map_steps(steps)
-    result: dict[str, Step] = {}
+    result: dict[str, PlannedStep] = {}
     for name, step in steps.items():
         if _can_be_cut(name, step, steps) and not options["limit"]:
             result[name + MAP_SIDE], result[name] = _halves(name, step)
@@ -64,14 +65,14 @@ def marked(job: Job, options: JobOptions) -> Job:
     return job if is_same else replace(job, steps=result)
 
 
-def _replace_random_ids(steps: dict[str, Step]) -> None:
+def _replace_random_ids(steps: dict[str, PlannedStep]) -> None:
     """Only a session needs random ids. Elsewhere they would make a repeated submission a different job."""
     for name, step in steps.items():
         if step.keep and step.keep.id:
             steps[name] = replace(step, keep=replace(step.keep, id=name))
 
 
-def _name_unnamed_steps(steps: dict[str, Step], option: str) -> None:
+def _name_unnamed_steps(steps: dict[str, PlannedStep], option: str) -> None:
     """Apply `--keep NAME[@VERSION]`."""
     kept_as, _, version = option.partition("@")
     for name, step in steps.items():
@@ -80,7 +81,7 @@ def _name_unnamed_steps(steps: dict[str, Step], option: str) -> None:
             steps[name] = replace(step, keep=replace(keep, name=kept_as, version=version or None))
 
 
-def _keep_inputs_of_map_steps(steps: dict[str, Step]) -> None:
+def _keep_inputs_of_map_steps(steps: dict[str, PlannedStep]) -> None:
     """Pass the name of each kept step without a shuffle on to the steps that it reads."""
     for name in reversed(execution_order(steps)):
         step = steps[name]
@@ -93,7 +94,7 @@ def _keep_inputs_of_map_steps(steps: dict[str, Step]) -> None:
                 steps[before] = replace(steps[before], keep=inherited)
 
 
-def _can_be_cut(name: str, step: Step, steps: dict[str, Step]) -> bool:
+def _can_be_cut(name: str, step: PlannedStep, steps: dict[str, PlannedStep]) -> bool:
     if step.keep is None or step.keep.name is None or step.after or step.map_only or step.uses_tables:
         return False
     # The second half's map tasks run neither hook, and the borders of a total order come from the input.
@@ -104,7 +105,7 @@ def _can_be_cut(name: str, step: Step, steps: dict[str, Step]) -> bool:
     return name + MAP_SIDE not in steps and len(name + MAP_SIDE) <= _NAME_CHARS
 
 
-def _halves(name: str, step: Step) -> tuple[Step, Step]:
+def _halves(name: str, step: PlannedStep) -> tuple[PlannedStep, PlannedStep]:
     assert step.keep is not None
     first = replace(step, reducer=None, partitioner=None, partitions=None, sort_values=False)
     second = replace(
@@ -116,7 +117,7 @@ def _halves(name: str, step: Step) -> tuple[Step, Step]:
     )
 
 
-def _with_definitions(step: Step, options: JobOptions) -> Step:
+def _with_definitions(step: PlannedStep, options: JobOptions) -> PlannedStep:
     """Let a step that reads values from memory name their classes: pickles hold only the names."""
     items = getattr(step.inputs, "items", None)
     values: Any = options["records"] if items is None else items.values
@@ -126,7 +127,7 @@ def _with_definitions(step: Step, options: JobOptions) -> Step:
     return replace(step, keep=replace(step.keep or Keep(), definitions=found)) if found else step
 
 
-def row_classes(steps: Iterable[Step]) -> tuple[type, ...]:
+def row_classes(steps: Iterable[PlannedStep]) -> tuple[type, ...]:
     """Return the user's classes that the parts of some steps may name, in a fixed order."""
     steps = list(steps)
     held = [
@@ -144,7 +145,7 @@ def row_classes(steps: Iterable[Step]) -> tuple[type, ...]:
     return tuple(sorted(filter(may_be_row, classes), key=lambda cls: (cls.__module__, cls.__qualname__)))
 
 
-def _add_row_classes(steps: dict[str, Step]) -> None:
+def _add_row_classes(steps: dict[str, PlannedStep]) -> None:
     for name, step in steps.items():
         if step.keep and step.keep.name is not None and step.after:
             classes = row_classes(steps[before] for before in lineage(steps, step.after))

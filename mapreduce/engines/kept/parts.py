@@ -9,8 +9,8 @@ from hashlib import blake2b
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 
 from mapreduce.engines.protocol.tallies import Tally
-from mapreduce.job import Keep, Step
 from mapreduce.plan import Split
+from mapreduce.planned import Keep, PlannedStep
 
 if TYPE_CHECKING:
     from mapreduce.engines.kept.uses import Use
@@ -21,8 +21,8 @@ __all__ = [
     "Done",
     "Note",
     "Part",
-    "PlannedStep",
     "Record",
+    "StepReuse",
     "Store",
     "digest",
     "told_apart",
@@ -45,7 +45,7 @@ _WITHOUT_EFFECT = frozenset(
 )
 
 
-def values_of(step: Step) -> dict[str, Any]:
+def values_of(step: PlannedStep) -> dict[str, Any]:
     """Return what decides the rows of a step, by name."""
     values = {one.name: getattr(step, one.name) for one in fields(step) if one.name not in _WITHOUT_EFFECT}
     if step.initializer is None:
@@ -107,7 +107,7 @@ class Done(NamedTuple):
 
 
 @dataclass(slots=True, kw_only=True)
-class PlannedStep:
+class StepReuse:
     """What planning knows of a step; `mapreduce.engines.kept.reuse_planning` explains the words.
 
     Attributes:
@@ -172,13 +172,13 @@ class Store(Protocol):
 
     is_remote: bool
 
-    def find(self, step: PlannedStep, wanted: Callable[[str], bool]) -> Mapping[str, Sequence[Part]]:
+    def find(self, step: StepReuse, wanted: Callable[[str], bool]) -> Mapping[str, Sequence[Part]]:
         """Return the parts in a step's group whose task keys are wanted, also lost ones."""
 
-    def notes(self, step: PlannedStep) -> Sequence[Note]:
+    def notes(self, step: StepReuse) -> Sequence[Note]:
         """Return the notes for a step's key."""
 
-    def last_ingredients(self, step: PlannedStep) -> Mapping[str, str] | None:
+    def last_ingredients(self, step: StepReuse) -> Mapping[str, str] | None:
         """Return those with which a step of this name last ran under its keep's name."""
 
     def stamps(self, peer: str, uses: Sequence[Use]) -> Sequence[str] | None:

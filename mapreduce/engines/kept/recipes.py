@@ -13,13 +13,13 @@ from mapreduce.engines.kept.file_contents import Watched
 from mapreduce.engines.kept.fingerprints import Fingerprint, fingerprint
 from mapreduce.engines.kept.parts import FORMAT, digest, values_of
 from mapreduce.engines.kept.uses import plain_params
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.environment import own_zone, variables_of
 from mapreduce.packing.user_code.inherited.preamble import directory_in, setup_in, shared_in
 from mapreduce.packing.user_code.inherited.warning_filters import present_filters
 from mapreduce.plan import OWN_SIDE_FILE, lineage
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.system.exclusions import Exclusions
 from membership.features import RELEASE
@@ -42,7 +42,7 @@ class Recipes:
     """
 
     def __init__(
-        self, job: Job, code: Code | None, options: JobOptions, ring_identity: Callable[[str], str]
+        self, job: PlannedJob, code: Code | None, options: JobOptions, ring_identity: Callable[[str], str]
     ) -> None:
         self.watched = Watched()
         self.code = code
@@ -64,7 +64,12 @@ class Recipes:
             self.of_step[name] = self._recipe(name, job.steps[name], side_files, of_job, shared.doubt)
 
     def _recipe(
-        self, name: str, step: Step, side_files: dict[str, str], of_job: dict[str, object], job_doubt: str
+        self,
+        name: str,
+        step: PlannedStep,
+        side_files: dict[str, str],
+        of_job: dict[str, object],
+        job_doubt: str,
     ) -> Fingerprint:
         """Return the fingerprint of a step, given the versions of all side files."""
         own = [file for file in side_files if file.startswith(OWN_SIDE_FILE)]
@@ -90,7 +95,9 @@ class Recipes:
             return ""
 
 
-def _job_settings(job: Job, code: Code | None, options: JobOptions, params: Fingerprint) -> dict[str, object]:
+def _job_settings(
+    job: PlannedJob, code: Code | None, options: JobOptions, params: Fingerprint
+) -> dict[str, object]:
     """Return what counts for every step, by the words with which a message names its change."""
     return {
         "the version of ringreduce": (FORMAT, RELEASE),

@@ -63,12 +63,12 @@ from mapreduce.engines.kept.used_code import StepCode, UsedModules, imported_dis
 from mapreduce.engines.kept.used_paths import JobContext, UsedPaths
 from mapreduce.engines.kept.uses import Use
 from mapreduce.engines.kept.written_paths import full_path, is_own
-from mapreduce.job import Job
 from mapreduce.packing.specs import given_records
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.whose_code import names_of
 from mapreduce.plan import LAUNCH_KEEP
+from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.tasks.noticing import hooks, surroundings
@@ -203,7 +203,7 @@ class Recorder:
         folder = current_folder()
         self._shared_writes = SharedWrites(folder) if folder else None
 
-    def begin(self, job: Job, setup: StepSetup, order: Order) -> None:
+    def begin(self, job: PlannedJob, setup: StepSetup, order: Order) -> None:
         """Start the record of a task."""
         with hooks.unheard():
             if self._setup is None or self._setup.step != setup.step:

@@ -61,13 +61,13 @@ from typing import NamedTuple, TypeVar
 
 from mapreduce.engines.kept.checking import Checker
 from mapreduce.engines.kept.file_contents import Watched
-from mapreduce.engines.kept.parts import Digests, Done, Note, Part, PlannedStep, Record, Store, digest
+from mapreduce.engines.kept.parts import Digests, Done, Note, Part, Record, StepReuse, Store, digest
 from mapreduce.engines.kept.recipes import Recipes
 from mapreduce.engines.kept.step_planning import INPUT_LABEL, StepPlanner, is_vouched_for
 from mapreduce.engines.protocol.tallies import LISTING, TASKS, Tally, summed
-from mapreduce.job import Job, Keep
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.plan import UNKEPT, Split
+from mapreduce.planned import Keep, PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.warning_lines import KeepLine, ReuseLine
 
@@ -117,7 +117,7 @@ class ReusePlan:
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         recipes: Recipes,
         sources: Sequence[InputSource],
         options: JobOptions,
@@ -132,7 +132,7 @@ class ReusePlan:
         self.recipes = recipes
         self.inputs = Watched()
         self.has_unsure_tasks = False
-        self.steps: dict[str, PlannedStep] = {}
+        self.steps: dict[str, StepReuse] = {}
         self._options = options
         self._store = store
         self._checker = Checker(store, recipes.code, recipes.params)
@@ -171,7 +171,7 @@ class ReusePlan:
             if not any(losses):
                 return
 
-    def _rule_out_lost_parts(self, step: PlannedStep) -> bool:
+    def _rule_out_lost_parts(self, step: StepReuse) -> bool:
         """Exclude the parts that the store has lost from later look-ups; return whether there were any."""
         if lost := [part.place for part in step.parts.values() if not self._store.has(part)]:
             self._lost.update(lost)
@@ -188,7 +188,7 @@ class ReusePlan:
         parts = map(step.parts.get, range(len(step.task_keys or ())))
         return [part and part.digest for part in parts]
 
-    def _look_up(self, step: PlannedStep, read: Sequence[Digests]) -> None:
+    def _look_up(self, step: StepReuse, read: Sequence[Digests]) -> None:
         """Fill in the step's keys, and the parts that exist."""
         step.key, step.task_keys = step.keys_for(read)
         step.parts = {}
@@ -210,18 +210,18 @@ class ReusePlan:
                 step.parts = dict(sorted((int(key.partition("_")[2]), part) for key, part in found.items()))
         step.reused = summed(part.tally for part in step.parts.values())
 
-    def _parts(self, step: PlannedStep, keys: Sequence[str]) -> dict[int, Part]:
+    def _parts(self, step: StepReuse, keys: Sequence[str]) -> dict[int, Part]:
         found = self._found(step, frozenset(keys).__contains__) if any(keys) else {}
         return {task: found[key] for task, key in enumerate(keys) if key in found}
 
-    def _found(self, step: PlannedStep, wanted: Callable[[str], bool]) -> dict[str, Part]:
+    def _found(self, step: StepReuse, wanted: Callable[[str], bool]) -> dict[str, Part]:
         found = {}
         for key, parts in self._store.find(step, wanted).items():
             if usable := self._usable(step, parts):
                 found[key] = usable[0]
         return found
 
-    def _usable(self, step: PlannedStep, kept: Sequence[_Kept]) -> list[_Kept]:
+    def _usable(self, step: StepReuse, kept: Sequence[_Kept]) -> list[_Kept]:
         """Return the parts or notes of one key that can be used; if none can, take note of why."""
         ignores_doubts = is_vouched_for(self.job.steps[step.name])
         objections = list(map(self._objections, kept))
@@ -246,7 +246,7 @@ class ReusePlan:
             return _Objection("they have failed")
         return _Objection(*self._checker.verdict(kept.record))
 
-    def doubt_about(self, step: PlannedStep, doubt: str) -> str:
+    def doubt_about(self, step: StepReuse, doubt: str) -> str:
         """Take note of a doubt in a record, and return it; "" if the user vouches for the step."""
         keep = self.job.steps[step.name].keep
         if keep is None or keep.version is not None:
@@ -254,7 +254,7 @@ class ReusePlan:
         self._recorded_doubts.setdefault(doubt, keep)
         return doubt
 
-    def key_by_input(self, step: PlannedStep, inputs: Sequence[str]) -> None:
+    def key_by_input(self, step: StepReuse, inputs: Sequence[str]) -> None:
         """Look up the parts of a step that is neither per-file nor pinned, by what its tasks are to get."""
         step.task_keys = [digest(step.key, task, len(inputs), rows) for task, rows in enumerate(inputs)]
         found = self._parts(step, step.task_keys)
@@ -285,7 +285,7 @@ class ReusePlan:
         """Return the tally of each step, given those of the tasks that have run."""
         return {name: summed((reused, computed.get(name, {}))) for name, reused in self.reused.items()}
 
-    def note(self, step: PlannedStep, unkept: Mapping[str, Tally], records: Mapping[str, Record]) -> Note:
+    def note(self, step: StepReuse, unkept: Mapping[str, Tally], records: Mapping[str, Record]) -> Note:
         """Return the note of a step that has just been completed, from its tasks that were not kept."""
         names = (*step.segment, step.name)
         return Note(
@@ -332,7 +332,7 @@ class ReusePlan:
         runs_calls = any(getattr(step.mapper, "runs_calls", False) for step in self.job.steps.values())
         return [_how_to_vouch(keep, doubt, runs_calls) for doubt, keep in first.items()]
 
-    def _why_it_runs(self, step: PlannedStep) -> _Why:
+    def _why_it_runs(self, step: StepReuse) -> _Why:
         """Name the first thing that makes tasks of a kept step run; none if it has never run, or is whole."""
         if step.is_whole or not step.kept_as:
             return _Why()
@@ -340,7 +340,7 @@ class ReusePlan:
             self._why[step.name] = next((why for why in self._causes(step) if why.text), _Why())
         return self._why[step.name]
 
-    def _causes(self, step: PlannedStep) -> Iterator[_Why]:
+    def _causes(self, step: StepReuse) -> Iterator[_Why]:
         """Yield the reasons why a step runs, the most specific first; one without a text is none."""
         last = self._store.last_ingredients(step)
         now = step.ingredients
@@ -357,7 +357,7 @@ class ReusePlan:
         elif last:
             yield _Why("it was not kept to its end", is_new_work=True)
 
-    def changes(self, steps: Iterable[PlannedStep]) -> dict[tuple[str, str], ReuseLine]:
+    def changes(self, steps: Iterable[StepReuse]) -> dict[tuple[str, str], ReuseLine]:
         """Say why tasks of these steps run: a line for each kept name and cause that no doubt has named."""
         lines: dict[tuple[str, str], ReuseLine] = {}
         for step in steps:
@@ -386,7 +386,7 @@ class ReusePlan:
                     lines[name] += f"; not reused: {why}"
         return lines
 
-    def _reused_share(self, step: PlannedStep) -> str:
+    def _reused_share(self, step: StepReuse) -> str:
         if step.partitions:  # the second half of a step that was cut
             map_side = self.steps.get(self.job.steps[step.name].after[0])
             if map_side is not None and map_side.kept_as:

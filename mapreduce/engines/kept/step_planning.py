@@ -13,14 +13,14 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from mapreduce.engines.kept.file_contents import Watched
 from mapreduce.engines.kept.fingerprints import Fingerprint, package_digests
-from mapreduce.engines.kept.parts import Done, PlannedStep, digest, told_apart
+from mapreduce.engines.kept.parts import Done, StepReuse, digest, told_apart
 from mapreduce.engines.kept.recipes import NUMBERED, Recipes
 from mapreduce.errors import InputError, UsageError
-from mapreduce.job import Job, Keep, Step
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.packing.specs.step_inputs import sources_of, task_inputs
 from mapreduce.plan import Split, default_partitions, execution_order
+from mapreduce.planned import Keep, PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import STABLE_TASKS, InputSource
 from mapreduce.records.readers import Csv, JsonLines, Parquet, Text
 
@@ -44,7 +44,7 @@ class StepPlanner:
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         recipes: Recipes,
         sources: Sequence[InputSource],
         options: JobOptions,
@@ -64,18 +64,18 @@ class StepPlanner:
             lambda name: task_inputs(job, job.steps[name], sources, options["split_bytes"])
         )
         self._is_remote = is_remote
-        self._every: dict[str, PlannedStep] = {}
+        self._every: dict[str, StepReuse] = {}
 
-    def plan(self, out_format: str) -> dict[str, PlannedStep]:
+    def plan(self, out_format: str) -> dict[str, StepReuse]:
         """Return all steps in execution order. `out_format` is that of the last step's parts."""
         for name in execution_order(self._job.steps):
             last_format = out_format if name == self._job.last_step else ""
             self._every[name] = self._planned(name, self._job.steps[name], last_format)
         return self._every
 
-    def _planned(self, name: str, step: Step, last_format: str) -> PlannedStep:
+    def _planned(self, name: str, step: PlannedStep, last_format: str) -> StepReuse:
         keep = step.keep or Keep()
-        planned = PlannedStep(name=name, keep=None, out_format=keep.out_format or last_format)
+        planned = StepReuse(name=name, keep=None, out_format=keep.out_format or last_format)
         recipe = self._recipes.of_step.get(name, Fingerprint())
         if keep.is_done:
             done = None if self._done is None else self._done[keep.id]
@@ -106,7 +106,7 @@ class StepPlanner:
             planned.keep = keep
         return planned
 
-    def _classify(self, planned: PlannedStep, step: Step, before: list[PlannedStep]) -> None:
+    def _classify(self, planned: StepReuse, step: PlannedStep, before: list[StepReuse]) -> None:
         """Decide whether a named step that reads only inputs or kept steps is per-file or pinned."""
         if not before:
             planned.is_per_file = step.map_only
@@ -118,7 +118,7 @@ class StepPlanner:
         planned.is_pinned = not planned.is_per_file and not _routes_rows(step)
 
     def _add_group(
-        self, planned: PlannedStep, step: Step, recipe: Fingerprint, before: list[PlannedStep]
+        self, planned: StepReuse, step: PlannedStep, recipe: Fingerprint, before: list[StepReuse]
     ) -> None:
         """Fill in the step's group, its ingredients and its doubt."""
         own = self._own_ingredients(planned, step, recipe)
@@ -138,7 +138,7 @@ class StepPlanner:
         if planned.is_per_file and not before:
             planned.task_keys = told_apart(inputs, by_position=planned.is_numbered)
 
-    def _own_ingredients(self, planned: PlannedStep, step: Step, recipe: Fingerprint) -> dict[str, str]:
+    def _own_ingredients(self, planned: StepReuse, step: PlannedStep, recipe: Fingerprint) -> dict[str, str]:
         partitions = None if step.map_only else planned.partitions or self._options["partitions"]
         packages, _ = package_digests(_format_libraries(step, planned.out_format))
         return {
@@ -148,9 +148,7 @@ class StepPlanner:
             "the output format": digest(planned.out_format, packages),
         }
 
-    def _doubts(
-        self, recipe: Fingerprint, identities: _Identities, before: list[PlannedStep]
-    ) -> Iterator[str]:
+    def _doubts(self, recipe: Fingerprint, identities: _Identities, before: list[StepReuse]) -> Iterator[str]:
         """Yield a step's own doubts, then those that it inherits; "" stands for none."""
         yield recipe.doubt
         for name, versions in identities.items():
@@ -162,7 +160,7 @@ class StepPlanner:
         for earlier in before:
             yield earlier.doubt
 
-    def _identities(self, step: Step) -> _Identities:
+    def _identities(self, step: PlannedStep) -> _Identities:
         """Return the identities of a step's input files. Only a first step has any."""
         if step.after:
             return {}
@@ -177,12 +175,12 @@ class StepPlanner:
         return found
 
 
-def is_vouched_for(step: Step) -> bool:
+def is_vouched_for(step: PlannedStep) -> bool:
     """Whether the user has given a step a `version`, which overrules doubts."""
     return step.keep is not None and step.keep.version is not None
 
 
-def _reads_and_segment(before: list[PlannedStep]) -> tuple[list[str], list[str]]:
+def _reads_and_segment(before: list[StepReuse]) -> tuple[list[str], list[str]]:
     """Return the nearest kept steps behind a step's inputs, and the steps in between."""
     reads: list[str] = []
     segment: list[str] = []
@@ -195,7 +193,7 @@ def _reads_and_segment(before: list[PlannedStep]) -> tuple[list[str], list[str]]
     return list(dict.fromkeys(reads)), list(dict.fromkeys(segment))
 
 
-def _shape(planned: PlannedStep, before: list[PlannedStep]) -> list[object]:
+def _shape(planned: StepReuse, before: list[StepReuse]) -> list[object]:
     """Describe how a step is connected to the kept steps that it reads, without their names."""
     position = planned.reads.index
     return [
@@ -204,7 +202,7 @@ def _shape(planned: PlannedStep, before: list[PlannedStep]) -> list[object]:
     ]
 
 
-def _format_libraries(step: Step, out_format: str) -> Iterator[str]:
+def _format_libraries(step: PlannedStep, out_format: str) -> Iterator[str]:
     """Yield the libraries whose version may change the bytes of a step's parts."""
     reads_parquet = "parquet" in repr(step.reader).lower()
     writes_parquet = "parquet" in out_format.lower()
@@ -214,7 +212,9 @@ def _format_libraries(step: Step, out_format: str) -> Iterator[str]:
         yield "zstandard"
 
 
-def _add_inputs(planned: PlannedStep, step: Step, recipe: Fingerprint, identities: _Identities) -> list[str]:
+def _add_inputs(
+    planned: StepReuse, step: PlannedStep, recipe: Fingerprint, identities: _Identities
+) -> list[str]:
     """Add the input files to a step's ingredients, and return a digest of each split."""
     known = {name: (_name_in_key(name, step, recipe), identity) for name, identity in identities.items()}
     inputs = []
@@ -235,7 +235,7 @@ def _add_inputs(planned: PlannedStep, step: Step, recipe: Fingerprint, identitie
     return inputs
 
 
-def _name_in_key(name: str, step: Step, found: Fingerprint) -> str:
+def _name_in_key(name: str, step: PlannedStep, found: Fingerprint) -> str:
     """Return as much of an input's name as its rows can depend on."""
     if "input_path" in found.names or found.names & NUMBERED:
         return name
@@ -247,10 +247,10 @@ def _name_in_key(name: str, step: Step, found: Fingerprint) -> str:
     return name
 
 
-def _is_kept(step: PlannedStep) -> bool:
+def _is_kept(step: StepReuse) -> bool:
     return step.is_done or bool(step.kept_as)
 
 
-def _routes_rows(step: Step) -> bool:
+def _routes_rows(step: PlannedStep) -> bool:
     """Whether user code has a say in which of a step's last tasks gets which rows."""
     return not step.map_only and any(map(callable, (step.mapper, step.combiner, step.partitioner)))

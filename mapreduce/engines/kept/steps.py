@@ -26,11 +26,12 @@ from mapreduce.engines.kept.parts import Done, Part, Store
 from mapreduce.engines.kept.recipes import Recipes
 from mapreduce.engines.kept.reuse_planning import ReusePlan
 from mapreduce.engines.protocol.tallies import BAD_RECORDS, Tally, counters_of, summed
+from mapreduce.engines.running import run_job
 from mapreduce.errors import JobError, UsageError
-from mapreduce.job import Job, Keep, Step
 from mapreduce.packing.specs.options import RunOptions, checked
 from mapreduce.packing.user_code.code import Code
 from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S, OWN_SIDE_FILE, Split, lineage
+from mapreduce.planned import Keep, PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import has_typed_rows
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.styles import style_of
@@ -64,7 +65,7 @@ class _Kept:
     digests: list[bytes]
     store: Store
     counters: dict[str, int]
-    step: Step
+    step: PlannedStep
     reads: list[str]
     compute: Callable[[], Any]
     is_found_again: bool
@@ -99,7 +100,7 @@ class KeptSteps:
         """Whether a job that has a completed step with all before it would reuse what has not changed."""
         return self._kept[keep_id].is_found_again
 
-    def step(self, keep_id: str) -> Step:
+    def step(self, keep_id: str) -> PlannedStep:
         """Return the first step by which a later job reads a completed one."""
         return self._kept[keep_id].step
 
@@ -127,7 +128,9 @@ class KeptSteps:
             place.abort()
             raise
 
-    def explain(self, job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> dict[str, str]:
+    def explain(
+        self, job: PlannedJob, inputs: Sequence[str] = (), **given: Unpack[RunOptions]
+    ) -> dict[str, str]:
         """Say of each step what a run would reuse; nothing runs."""
         options = checked({**given, "kept": self})
         return engine_for(options["on"]).plan_reuse(job, inputs, options).lines()
@@ -176,7 +179,7 @@ class KeptSteps:
                 kept.done = None
 
 
-def fetcher(job: Job, given: object) -> Callable[[str], list[str]] | None:
+def fetcher(job: PlannedJob, given: object) -> Callable[[str], list[str]] | None:
     """Return what copies a job's result into a directory, if the session `given` as `kept=` keeps it."""
     if isinstance(given, _Again):
         return lambda _directory: []  # nobody reads it
@@ -215,7 +218,7 @@ class KeptJob:
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         code: Code | None,
         inputs: Sequence[str],
         options: RunOptions,
@@ -315,10 +318,10 @@ class KeptJob:
         inputs = self._inputs
         options: Any = {one: it for one, it in self._options.items() if one not in _NOT_AGAIN}
         options |= {"code": self._code, "kept": _Again(weakref.proxy(self.session), self._recipes, name)}
-        return lambda: job.run(inputs, **options)
+        return lambda: run_job(job, inputs, **options)
 
 
-def _since_last_keep(job: Job, name: str) -> set[str]:
+def _since_last_keep(job: PlannedJob, name: str) -> set[str]:
     found = {name}
     waiting = [name]
     while waiting:
@@ -329,14 +332,14 @@ def _since_last_keep(job: Job, name: str) -> set[str]:
     return found
 
 
-def _reading(job: Job, name: str, keep_id: str) -> Step:
+def _reading(job: PlannedJob, name: str, keep_id: str) -> PlannedStep:
     """Return a step without work that has what later steps ask of those before them."""
     from mapreduce.records.readers import Csv
 
     every = job.steps_with_sides
     steps = [every[one] for one in lineage(every, [name])]
     readers = [reader for one in steps for reader in (one.reader, *getattr(one.mapper, "side_readers", ()))]
-    return Step(
+    return PlannedStep(
         mapper=KeptRows(has_typed_rows(job, steps[-1])),
         reader=next((one for one in readers if type(one) is Csv), None),
         keep=Keep(id=keep_id, is_done=True, definitions=row_classes(steps)),  # later tasks need them too

@@ -28,7 +28,7 @@ from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.local.warm import warm_executor
 from mapreduce.errors import TaskFailed, TooManyBadRecords
 from mapreduce.fallback_counts import why_nothing_works
-from mapreduce.job import UNNAMED, Job, Step, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.needs import MEMORY, amounts_of
 from mapreduce.packing.specs.options import RunOptions, output_style
 from mapreduce.packing.specs.step_inputs import task_inputs
@@ -45,6 +45,7 @@ from mapreduce.plan import (
     small_pieces_joined,
     weight_counter,
 )
+from mapreduce.planned import UNNAMED, PlannedJob, PlannedStep
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url
 from mapreduce.records.inputs.split_planning import InputSource
@@ -92,7 +93,7 @@ class JobRun:
     def __init__(
         self,
         *,
-        job: Job,
+        job: PlannedJob,
         options: RunOptions,
         work: str,
         side_files: Mapping[str, str],
@@ -217,7 +218,7 @@ class JobRun:
         is_output = name == self._job.last_step and self._target is not None
         return str(output_style(self._options)) if is_output else None
 
-    def _setup(self, name: str, step: Step, splits: list[Split]) -> StepSetup:
+    def _setup(self, name: str, step: PlannedStep, splits: list[Split]) -> StepSetup:
         partitions = self.partitions_of(step, splits)
         has_chosen_partitions = bool(step.partitions or self._options["partitions"])
         return StepSetup(
@@ -239,7 +240,7 @@ class JobRun:
             max_attempts=1 if self._options["inline"] else step.max_attempts or self._job.max_attempts,
         )
 
-    def run_step(self, name: str, step: Step) -> list[str]:
+    def run_step(self, name: str, step: PlannedStep) -> list[str]:
         """Run the stages of a step; return what `finish_step` does."""
         splits = self.splits(step)
         input_bytes = sum(split.size_bytes for split in splits)
@@ -296,7 +297,7 @@ class JobRun:
             for i, of in enumerate(runs)
         ]
 
-    def _warn_of_many_maps(self, step: Step, setup: StepSetup, input_bytes: int, tasks: int) -> None:
+    def _warn_of_many_maps(self, step: PlannedStep, setup: StepSetup, input_bytes: int, tasks: int) -> None:
         """Advise larger splits for a huge shuffle. They can show in a result, so the user must choose."""
         if step.map_only or self._limit or setup.split_bytes != DEFAULT_SPLIT_BYTES:
             return
@@ -307,7 +308,7 @@ class JobRun:
                 f"give it larger splits with --split-size {size_mib}M (split_bytes={size_mib} << 20)"
             )
 
-    def _warn_of_idle_slots(self, step: Step, setup: StepSetup, partition_bytes: int) -> bool:
+    def _warn_of_idle_slots(self, step: PlannedStep, setup: StepSetup, partition_bytes: int) -> bool:
         """Say so if default partitions of this size leave most of a cluster idle; return whether they do."""
         if self._remote is None or step.map_only or step.partitions or self._options["partitions"]:
             return False
@@ -317,7 +318,7 @@ class JobRun:
             self._on_message(f"warning: {warning}")
         return bool(warning)
 
-    def splits(self, step: Step) -> list[Split]:
+    def splits(self, step: PlannedStep) -> list[Split]:
         """Return what a step's map tasks read."""
         if step.after:
             pieces = [split for before in step.after for split in self._splits_of[before]]
@@ -325,7 +326,7 @@ class JobRun:
             return [replace(first, end=last.end, size_bytes=last.end - first.start) for first, last in joined]
         return task_inputs(self._job, step, self._sources, self._options["split_bytes"])
 
-    def partitions_of(self, step: Step, splits: list[Split]) -> int:
+    def partitions_of(self, step: PlannedStep, splits: list[Split]) -> int:
         """Return the number of a step's partitions."""
         if step.map_only:
             return 1
@@ -333,7 +334,7 @@ class JobRun:
         return asked or default_partitions(sum(split.size_bytes for split in splits), step.width)
 
     def _with_borders(
-        self, setup: StepSetup, step: Step, order: TotalOrder, splits: Sequence[Split]
+        self, setup: StepSetup, step: PlannedStep, order: TotalOrder, splits: Sequence[Split]
     ) -> StepSetup:
         """Run the tasks that sample a sort's keys."""
         if setup.partitions == 1:
@@ -570,7 +571,7 @@ class JobRun:
         }
 
 
-def _for_maps(setup: StepSetup, step: Step) -> StepSetup:
+def _for_maps(setup: StepSetup, step: PlannedStep) -> StepSetup:
     if not step.needs:
         return setup
     needs = amounts_of(step.needs)

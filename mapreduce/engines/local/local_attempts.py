@@ -21,7 +21,7 @@ from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of_time
 from mapreduce.errors import RanTooLong
 from mapreduce.fragments import TapeExtent
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 from mapreduce.tasks.child_output import Logged, Printed
 from mapreduce.tasks.child_pool import ChildDied
 from mapreduce.tasks.orders import (
@@ -143,7 +143,7 @@ class LocalAttempts:
         on_message: It gets what tasks print.
     """
 
-    job: Job
+    job: PlannedJob
     executor: Workers
     slots: int
     concurrency: int

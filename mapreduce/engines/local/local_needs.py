@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 
 from mapreduce.errors import UsageError
-from mapreduce.job import Job
 from mapreduce.needs import CPU, amounts_of, amounts_text, shortfall
+from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import usable_cores
 from mapreduce.system.resources import Resources, find_resources
 
@@ -18,7 +18,7 @@ __all__ = ["resources_for"]
 HAS_VARIABLE = "RINGREDUCE_HAS"
 
 
-def resources_for(job: Job, workers: int, memory_bytes: int, *, is_inline: bool) -> Resources:
+def resources_for(job: PlannedJob, workers: int, memory_bytes: int, *, is_inline: bool) -> Resources:
     """Return what an embedded run has.
 
     Raises:

@@ -12,8 +12,9 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.job import Job, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.plan import execution_order, task_name
+from mapreduce.planned import PlannedJob
 from mapreduce.reports.report.job_report import is_page, write_report
 from mapreduce.reports.report.progress import Progress, RunningTask
 from mapreduce.reports.traces import local_history
@@ -38,7 +39,7 @@ _TOTALS = ("input_bytes", "shuffle_bytes", "output_bytes", "output_records", "fa
 class Recorder:
     """Hears from the engine what becomes of each attempt."""
 
-    def __init__(self, job: Job, engine: str = "embedded") -> None:
+    def __init__(self, job: PlannedJob, engine: str = "embedded") -> None:
         self._engine = engine
         self.job_id = os.urandom(16).hex()
         self._started_at_s = time.time()

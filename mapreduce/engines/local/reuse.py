@@ -17,19 +17,19 @@ from typing import Any
 from mapreduce.engines.kept import uses
 from mapreduce.engines.kept.directory import linked
 from mapreduce.engines.kept.file_contents import digest_of_ranges
-from mapreduce.engines.kept.parts import Part, PlannedStep
+from mapreduce.engines.kept.parts import Part, StepReuse
 from mapreduce.engines.kept.reuse_planning import ReusePlan
 from mapreduce.engines.kept.steps import KeptJob
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_attempts import RemoteWorkers
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.protocol.tallies import BAD_RECORDS, TASKS, Tally, counters_of, summed, tally_of
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.configuring import configured
 from mapreduce.packing.specs.options import RunOptions, output_style
 from mapreduce.packing.specs.step_inputs import sources_to_plan
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.publishing import writing
 from mapreduce.reports.report.job_report import reuse_text
@@ -43,7 +43,7 @@ __all__ = ["ReusingJobRun", "keeping", "plan_only"]
 
 
 @contextmanager
-def keeping(job: Job, inputs: Sequence[str], options: RunOptions, tell: Any) -> Iterator[KeptJob]:
+def keeping(job: PlannedJob, inputs: Sequence[str], options: RunOptions, tell: Any) -> Iterator[KeptJob]:
     """Within the block nobody removes what the job reads or keeps. After it the store is within its bound."""
     kept = KeptJob(job, None if options["inline"] else options["code"], inputs, options)
     session = kept.session
@@ -66,7 +66,7 @@ def keeping(job: Job, inputs: Sequence[str], options: RunOptions, tell: Any) -> 
             )
 
 
-def plan_only(job: Job, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
+def plan_only(job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> ReusePlan:
     """Return what a run would reuse."""
     job, code = configured(job, options, inputs)
     kept = KeptJob(job, None if options["inline"] else code or pack(job), inputs, options)
@@ -79,7 +79,7 @@ class ReusingJobRun(JobRun):
     """A `JobRun` that skips the tasks whose parts are kept. It also takes the job's `KeptJob`."""
 
     _plan: ReusePlan
-    _step: PlannedStep
+    _step: StepReuse
     _needed_at_first: list[str]
 
     def __init__(self, kept: KeptJob, *, executor: RemoteWorkers | None = None, **arguments: Any) -> None:
@@ -137,7 +137,7 @@ class ReusingJobRun(JobRun):
             elif not self._executor.is_recorded:
                 self._executor.end_children()
 
-    def _tell_reasons(self, steps: Sequence[PlannedStep] = ()) -> None:
+    def _tell_reasons(self, steps: Sequence[StepReuse] = ()) -> None:
         for reason in self._plan.reasons():
             if reason not in self._told:
                 self._told[reason] = str(reason)
@@ -151,7 +151,7 @@ class ReusingJobRun(JobRun):
         """See `JobRun.step_order`."""
         return self._needed_at_first
 
-    def run_step(self, name: str, step: Step) -> list[str]:
+    def run_step(self, name: str, step: PlannedStep) -> list[str]:
         """See `JobRun.run_step`."""
         if name not in self._plan.steps:  # an earlier step has given the rows that it gave before
             return []
@@ -163,13 +163,13 @@ class ReusingJobRun(JobRun):
             return super().run_step(name, step)
         return self.finish_step(self._setup(name, step, []), list(map(self._reused, planned.parts)))
 
-    def splits(self, step: Step) -> list[Split]:
+    def splits(self, step: PlannedStep) -> list[Split]:
         """See `JobRun.splits`."""
         if self._step.reads_whole_parts:
             return [split for before in step.after for split in self._whole_parts[before]]
         return super().splits(step) if step.after else self._step.splits
 
-    def partitions_of(self, step: Step, splits: list[Split]) -> int:
+    def partitions_of(self, step: PlannedStep, splits: list[Split]) -> int:
         """See `JobRun.partitions_of`."""
         return self._step.partitions or super().partitions_of(step, splits)
 

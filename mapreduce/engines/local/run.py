@@ -30,7 +30,6 @@ from mapreduce.errors import (
     describe_os_error,
 )
 from mapreduce.fallback_counts import fallback_warnings
-from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured
 from mapreduce.packing.specs.options import (
     SWARM_ONLY,
@@ -44,6 +43,7 @@ from mapreduce.packing.specs.step_inputs import all_sources, paths_of_steps
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import variables_of, variables_set
 from mapreduce.packing.user_code.relative_paths import side_file_paths
+from mapreduce.planned import PlannedJob
 from mapreduce.records.columns.layouts import layout_warnings, without_layouts
 from mapreduce.records.inputs.damage import damage_warnings
 from mapreduce.records.inputs.remarks import Remarks
@@ -64,7 +64,7 @@ if TYPE_CHECKING:
 _T = TypeVar("_T")
 
 
-def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Result:
+def run(job: PlannedJob, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Result:
     """Run a job in child processes on this machine, or on Dask, Ray or Spark.
 
     Args:
@@ -91,7 +91,7 @@ def run(job: Job, inputs: Sequence[str] = (), **given: Unpack[RunOptions]) -> Re
         return _run_in(work, job, inputs, options, target, cluster)
 
 
-def _check_request(job: Job, inputs: Sequence[str], options: RunOptions) -> None:
+def _check_request(job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> None:
     if options["records"] is None:
         job.check_inputs()
     check_combination(options, has_inputs=bool(inputs))
@@ -106,7 +106,7 @@ def _finishers(options: RunOptions) -> Workers:
 
     where: Any = {name: options.get(name) for name in ("on", "temp_dir", "workers", "memory_bytes")}
 
-    def run_there(job: Job, inputs: Sequence[str], **given: Any) -> Result:
+    def run_there(job: PlannedJob, inputs: Sequence[str], **given: Any) -> Result:
         try:
             return run(job, inputs, **where, **given)
         except ClusterUnavailable as error:  # then this machine does the work
@@ -150,7 +150,7 @@ def _work_directory(parent: str | os.PathLike[str] | None) -> Iterator[WorkDirec
 
 def _run_in(
     work: WorkDirectory,
-    job: Job,
+    job: PlannedJob,
     inputs: Sequence[str],
     options: RunOptions,
     target: Output | None,

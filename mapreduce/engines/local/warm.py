@@ -30,8 +30,8 @@ from typing import TYPE_CHECKING
 
 from mapreduce.engines.local.code_on_disk import CodeOnDisk
 from mapreduce.engines.local.sent_classes import SentClasses
-from mapreduce.job import Job
 from mapreduce.packing.user_code.code import Code
+from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import current_directory
 
 if TYPE_CHECKING:
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 __all__ = ["WarmWorkers", "name_on_peers", "warm_executor"]
 
 _lent: ContextVar[WarmWorkers | None] = ContextVar("warm workers", default=None)
-_on_peers: ContextVar[Callable[[Job], tuple[str, bool]] | None] = ContextVar("on peers", default=None)
+_on_peers: ContextVar[Callable[[PlannedJob], tuple[str, bool]] | None] = ContextVar("on peers", default=None)
 
 
 class WarmWorkers:
@@ -74,7 +74,7 @@ class WarmWorkers:
     def named(self, leaves_state: Callable[[], bool]) -> Iterator[None]:
         """Let the job that runs in this block use the workers on peers; see `lent`."""
 
-        def name(job: Job) -> tuple[str, bool]:
+        def name(job: PlannedJob) -> tuple[str, bool]:
             self._notice_changes()
             is_alone = _needs_own(job) or (not self.stays_loaded and leaves_state())
             return "" if is_alone else self._name, self.stays_loaded
@@ -116,7 +116,7 @@ class WarmWorkers:
                 self._timer.start()
             self._in_use.release()
 
-    def executor(self, job: Job, code: Code, workers: int, memory_bytes: int) -> WarmChildPool | None:
+    def executor(self, job: PlannedJob, code: Code, workers: int, memory_bytes: int) -> WarmChildPool | None:
         """Return the executor for a job, or None if the job needs one of its own."""
         from mapreduce.tasks.warm_pool import WarmChildPool  # late: meanwhile the first child starts
 
@@ -169,20 +169,20 @@ class WarmWorkers:
                 self._name = os.urandom(16).hex()
 
 
-def _needs_own(job: Job) -> bool:
+def _needs_own(job: PlannedJob) -> bool:
     # Loading another job would drop the globals that an initializer has set, and it runs once in a process.
     has_initializer = any(step.initializer is not None for step in job.steps.values())
     return job.fresh or has_initializer or any(getattr(step, "needs", None) for step in job.steps.values())
 
 
-def name_on_peers(job: Job) -> tuple[str, bool]:
+def name_on_peers(job: PlannedJob) -> tuple[str, bool]:
     """Return `JobPlan.session` and `JobPlan.stays_loaded` for a job that has been packed."""
     name = _on_peers.get()
     _on_peers.set(None)  # a job that a callback of this one starts gets its own workers
     return ("", False) if name is None else name(job)
 
 
-def warm_executor(job: Job, code: Code, workers: int, memory_bytes: int) -> WarmChildPool | None:
+def warm_executor(job: PlannedJob, code: Code, workers: int, memory_bytes: int) -> WarmChildPool | None:
     """Return the executor of the session in which this job runs, if there is one."""
     lent = _lent.get()
     _lent.set(None)  # a job that a callback of this one starts gets its own

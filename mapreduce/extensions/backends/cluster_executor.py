@@ -59,7 +59,6 @@ from mapreduce.extensions.backends.own_code import store_own_code
 from mapreduce.extensions.backends.packages import stored_archives
 from mapreduce.extensions.backends.store import Store, unique_name
 from mapreduce.extensions.backends.transfers import output_path
-from mapreduce.job import Job
 from mapreduce.needs import MEMORY
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.options import RunOptions
@@ -67,6 +66,7 @@ from mapreduce.packing.specs.shipments import needed_by_engine
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.side_directories import pack_directory
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_url, one_line
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.publishing import Output
@@ -142,7 +142,7 @@ class ClusterExecutor:
         UsageError: the job or the options need something that these engines lack.
     """
 
-    def __init__(self, job: Job, options: RunOptions) -> None:
+    def __init__(self, job: PlannedJob, options: RunOptions) -> None:
         if options["inline"]:
             raise UsageError("--inline runs tasks in this process and cannot be combined with --on")
         refuse_locks(job)

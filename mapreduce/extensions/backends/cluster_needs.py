@@ -28,8 +28,8 @@ from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.extensions.backends.backend import Backend
 from mapreduce.extensions.backends.driver_messages import WorkerFacts
 from mapreduce.extensions.backends.remote_calls import answer_to
-from mapreduce.job import Job
 from mapreduce.needs import CPU, GPU, MEMORY, Amounts, amounts_of, amounts_text
+from mapreduce.planned import PlannedJob
 from mapreduce.system.resources import find_gpus
 
 __all__ = ["await_needs", "backends_for_needs", "own_devices", "tasks_by_memory"]
@@ -54,7 +54,7 @@ class HasResources(Protocol):
         """Return a view of this connection whose tasks take these resources."""
 
 
-def await_needs(job: Job, backend: Backend, tell: Callable[[str], None]) -> None:
+def await_needs(job: PlannedJob, backend: Backend, tell: Callable[[str], None]) -> None:
     """If the cluster may grow, ask it for what no worker has, and wait up to `SCALE_UP_LIMIT_S` for that."""
     of_steps = (amounts_of(step.needs) for step in job.steps.values())
     wanted = {amounts_text(needs): needs for needs in of_steps if needs}
@@ -100,7 +100,7 @@ def _remedy(backend: Backend, needs: Amounts) -> str:
     return "start one with " + " and ".join(dict.fromkeys(flags.get(name, "--resources") for name in needs))
 
 
-def backends_for_needs(job: Job, backend: Backend) -> dict[str, Backend]:
+def backends_for_needs(job: PlannedJob, backend: Backend) -> dict[str, Backend]:
     """Return, by step with needs, the backend for its map tasks. Names match in any case: gpu is GPU.
 
     Raises:
@@ -131,7 +131,7 @@ def schedules_memory(backend: Backend) -> bool:
     return any(name.lower() == MEMORY for has in offers for name in has)
 
 
-def tasks_by_memory(job: Job, backend: Backend, facts: Mapping[str, WorkerFacts]) -> dict[str, int]:
+def tasks_by_memory(job: PlannedJob, backend: Backend, facts: Mapping[str, WorkerFacts]) -> dict[str, int]:
     """Return how many tasks fit at a time, by step that needs memory which the engine does not schedule.
 
     Raises:

@@ -15,15 +15,15 @@ from types import FunctionType
 
 from mapreduce.context import TaskContext, task
 from mapreduce.errors import UsageError
-from mapreduce.job import Job
 from mapreduce.packing.user_code.state.bytecode import nested, uses_of
 from mapreduce.packing.user_code.state.definitions import closed_values
 from mapreduce.packing.user_code.state.reach import reach
+from mapreduce.planned import PlannedJob
 
 NO_LOCKS = "task.lock is not available on Dask, Ray or Spark; leave out --on, or submit the job to a ring"
 
 
-def refuse_locks(job: Job) -> None:
+def refuse_locks(job: PlannedJob) -> None:
     """Raise `UsageError` if the job's code uses `task.lock`."""
     roles = ("mapper", "combiner", "reducer", "setup", "teardown")
     steps = job.steps_with_sides.values()

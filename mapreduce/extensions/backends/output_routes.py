@@ -18,8 +18,8 @@ from dataclasses import replace
 from mapreduce.extensions.backends import remote_calls
 from mapreduce.extensions.backends.backend import Backend
 from mapreduce.extensions.backends.driver_messages import Call
-from mapreduce.job import Job
 from mapreduce.packing.user_code.environment import Environment
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_remote, is_shared_url, is_url, shown
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.detours import detour_line
@@ -41,7 +41,7 @@ class OutputRoute:
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         target: Output | None,
         environment: Environment,
         sources: Sequence[InputSource],

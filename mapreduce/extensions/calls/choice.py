@@ -19,8 +19,8 @@ from mapreduce.extensions.calls.large_values import LargeValues
 from mapreduce.extensions.calls.objects.registry import Registry
 from mapreduce.extensions.calls.programs import Packer
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Keep
 from mapreduce.packing.specs.options import checked
+from mapreduce.planned import Keep
 from mapreduce.tasks.starting.interpreter import discard_early
 
 __all__ = ["open_calls"]

@@ -104,7 +104,7 @@ class Executor(concurrent.futures.Executor):
         from mapreduce.extensions.calls.direct.sites import Lifetime
         from mapreduce.interfaces.sessions.job_ownership import Retention
         from mapreduce.interfaces.sessions.session import current_session
-        from mapreduce.job import Keep
+        from mapreduce.planned import Keep
 
         lifetime = Lifetime(max_tasks_per_child or 0, exit_timeout_s)
         name, _, version = (keep or "").partition("@")

@@ -46,8 +46,8 @@ from mapreduce.extensions.calls.large_values import LargeValues
 from mapreduce.extensions.calls.programs import Pickled, Program
 from mapreduce.interfaces.datasets.chains import pairs_of_block
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Keep
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
+from mapreduce.own_inputs import Items, OwnInputs
+from mapreduce.planned import Keep, PlannedJob
 from mapreduce.reports.report.progress import Progress
 from mapreduce.system.timed_queues import next_within
 from mapreduce.system.warning_lines import ReuseLine
@@ -271,7 +271,7 @@ class JobSites:
                 calls=len(calls), reused=result.report().get("reuse", {}).get("reused_tasks", 0)
             )
 
-    def _job(self, tasks: dict[int, _Task], *, is_alone: bool) -> Job:
+    def _job(self, tasks: dict[int, _Task], *, is_alone: bool) -> PlannedJob:
         program = tasks[0].program
         items = []
         large = [*program.initializer.large]
@@ -283,7 +283,7 @@ class JobSites:
                 items.append(Batch(number, pieces, task.budget_s, is_alone, exit_timeout_s))
             else:  # the task's key
                 items.append(Batch(0, pieces, 0.0, True, exit_timeout_s))
-        return Job(
+        return PlannedJob(
             steps={"calls": replace(program.step, inputs=OwnInputs(items=Items(items, 1)))},
             side_files={**self._session.side_files, **self._large.side_files(large)},
             max_attempts=1 if self._is_here else ATTEMPTS_ELSEWHERE,

@@ -38,7 +38,6 @@ from mapreduce.extensions.calls.objects.registry import Registry
 from mapreduce.extensions.calls.pickling import Table
 from mapreduce.extensions.calls.program_changes import ProgramSnapshot
 from mapreduce.extensions.calls.variable_versions import VariableVersions
-from mapreduce.job import Job, Keep, Step
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.user_code import held_sources
 from mapreduce.packing.user_code.code import Code, is_loading
@@ -56,6 +55,7 @@ from mapreduce.packing.user_code.state.shared_memory import (
     shared_objects,
     shares_memmaps,
 )
+from mapreduce.planned import Keep, PlannedJob, PlannedStep
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.warning_lines import warn
@@ -70,7 +70,7 @@ COMPARING_S = 0.5
 class Program(NamedTuple):
     """The step that runs calls, and its packed job. `stream` holds the large globals that `code` lacks."""
 
-    step: Step
+    step: PlannedStep
     code: Code
     initializer: Pickled
     stream: ProgramStream | None = None
@@ -271,10 +271,10 @@ class Packer:
             runner.names_workers = True
         if self.stands_in and runner.may_come_home:
             runner.is_unedited = True
-        step = Step(mapper=runner, reader=Records(), backups=False, divisible=False, keep=self._keep)
+        step = PlannedStep(mapper=runner, reader=Records(), backups=False, divisible=False, keep=self._keep)
         with self._lazy_share.submitting(), packed_captures() as captures:
             try:
-                job = Job(steps={"calls": step}, name=str(self._loads))
+                job = PlannedJob(steps={"calls": step}, name=str(self._loads))
                 code, stream = self._code_of(job)
                 if code.sources and _reloads(captures[-1].found):
                     self._is_reloading = True
@@ -305,7 +305,7 @@ class Packer:
         needs_seed = revision.hash_seed and self._keep is None  # a kept result must not depend on it
         return with_revision(code, revision) if needs_seed else code
 
-    def _code_of(self, job: Job) -> tuple[Code, ProgramStream | None]:
+    def _code_of(self, job: PlannedJob) -> tuple[Code, ProgramStream | None]:
         streams: list[ProgramStream] = []  # packing also pickles on trial
 
         def add_stream() -> ProgramStream:

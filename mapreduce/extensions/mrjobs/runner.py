@@ -31,7 +31,9 @@ from mapreduce.extensions.mrjobs.util import to_lines
 from mapreduce.extensions.streaming.line_blocks import Lines, WholeFiles
 from mapreduce.extensions.streaming.shipping import JobFiles
 from mapreduce.extensions.streaming.tasks import TaskSetup
-from mapreduce.job import Job, Step, identity
+from mapreduce.interfaces.jobs import Job
+from mapreduce.job import identity
+from mapreduce.planned import PlannedStep
 from mapreduce.system.work_directory import WorkDirectory
 
 __all__ = ["MRJobRunner"]
@@ -184,7 +186,7 @@ class MRJobRunner:
         jobconfs = defaults, options.jobconf, job.jobconf(), job.options.jobconf
         job_class = JobClass(type(job), remote)
         steps = job.steps()
-        planned: dict[str, Step] = {}
+        planned: dict[str, PlannedStep] = {}
         for number, step in enumerate(steps):
             properties = combine_jobconfs(*jobconfs, step["jobconf"])
             for name in _IGNORED_PROPERTIES:
@@ -202,7 +204,7 @@ class MRJobRunner:
             mapper: Any = MapTask(*fields) if "mapper" in described else identity
             reducer: Any = ReduceTask(*fields) if "reducer" in described else None
             input_reader = WholeFiles() if step["mapper_raw"] else Lines(newline_only=True)
-            planned[f"step-{number + 1}"] = Step(
+            planned[f"step-{number + 1}"] = PlannedStep(
                 mapper=mapper,
                 reducer=reducer,
                 partitions=_reduce_tasks(properties) if reducer else None,

@@ -37,8 +37,9 @@ from mapreduce.extensions.streaming.tasks import (
     TaskSetup,
 )
 from mapreduce.extensions.streaming.words import split_paths
-from mapreduce.job import Job, Step
+from mapreduce.interfaces.jobs import Job
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
+from mapreduce.planned import PlannedStep
 
 __all__ = ["StreamingPlan", "plan_job"]
 
@@ -219,7 +220,7 @@ def _differences(
 
 def _step(
     texts: Mapping[str, str], properties: _Properties, task: MapTask, reducer: Program, reduces: int
-) -> Step:
+) -> PlannedStep:
     """Return the job's only step; the map task is completed with how lines are cut and shuffled."""
     combiner = task.combiner
     partitioner = task.partitioner
@@ -260,9 +261,9 @@ def _step(
             raise UsageError(f"-io {form} does not support a partitioner, a comparator or NLineInputFormat")
         return _framed_step(form, (task.program, combiner, reducer), task.setup, reduces)
     if not reduces:
-        return Step(mapper=replace(task, output=Output(map_cut, separator), combiner=None))
+        return PlannedStep(mapper=replace(task, output=Output(map_cut, separator), combiner=None))
     before = reducer_separator if combines else b"\t"
-    return Step(
+    return PlannedStep(
         mapper=replace(task, shuffle=shuffle, combiner_separator=before, combiner_cut=combiner_cut),
         reducer=reduce_task,
         partitioner=Partitioner(partition) if reduces > 1 else None,
@@ -298,16 +299,18 @@ def _form(properties: _Properties) -> str:
     return names.pop()
 
 
-def _framed_step(form: str, programs: tuple[Program | None, ...], setup: TaskSetup, reduces: int) -> Step:
+def _framed_step(
+    form: str, programs: tuple[Program | None, ...], setup: TaskSetup, reduces: int
+) -> PlannedStep:
     words = [() if program in (identity, None) else program for program in programs]
     if not all(isinstance(program, tuple) for program in words):
         raise UsageError(f"-io {form}: only commands can read and write it")
     mapper, combiner, reducer = cast(list[tuple[str, ...]], words)
     reduce_task: Any = FramedReduceTask(form, reducer, setup, is_last=True)
     if not reduces:
-        return Step(mapper=FramedMapTask(form, mapper, setup, is_last=True))
+        return PlannedStep(mapper=FramedMapTask(form, mapper, setup, is_last=True))
     map_task = FramedMapTask(form, mapper, setup, combiner=combiner)
-    return Step(mapper=map_task, reducer=reduce_task, partitions=reduces)
+    return PlannedStep(mapper=map_task, reducer=reduce_task, partitions=reduces)
 
 
 def _paths(texts: list[str]) -> list[str]:

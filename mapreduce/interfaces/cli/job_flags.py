@@ -18,7 +18,7 @@ from mapreduce.interfaces.sessions.default_engine import HERE, RING_NAMES
 from mapreduce.packing.specs.options import OPTIONS, Option, RunOptions, with_defaults
 
 if TYPE_CHECKING:
-    from mapreduce.job import Job
+    from mapreduce.planned import PlannedJob
 
 __all__ = ["JobArgument", "check_output_options", "job_flags", "options_from", "require_inputs"]
 
@@ -57,7 +57,7 @@ class JobArgument(click.Argument):
             ) from None
 
 
-def require_inputs(job: Job, inputs: Sequence[str]) -> None:
+def require_inputs(job: PlannedJob, inputs: Sequence[str]) -> None:
     """Refuse a command without INPUT, unless the job's steps name their own."""
     if job.needs_inputs and not inputs:
         raise click.UsageError(

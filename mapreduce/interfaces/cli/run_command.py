@@ -23,6 +23,7 @@ from typing import Any, BinaryIO
 
 import click
 
+from mapreduce.engines.running import run_job
 from mapreduce.errors import InputError, OutputError
 from mapreduce.interfaces.cli.console import (
     Command,
@@ -39,11 +40,11 @@ from mapreduce.interfaces.cli.job_flags import (
     options_from,
     require_inputs,
 )
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import SWARM_ONLY, RunOptions
 from mapreduce.packing.user_code import code as loading
 from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.environment import variables_set
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_url
 from mapreduce.records.outputs.styles import CSV_HEADER
 from mapreduce.reports.report.job_report import check_reports, show_summary
@@ -52,7 +53,7 @@ from mapreduce.tasks.starting.interpreter import expect_job
 
 __all__ = ["execute", "run", "run_as_script"]
 
-JobLoader = Callable[[Mapping[str, str]], tuple[Job, loading.Code, dict[str, Any]]]
+JobLoader = Callable[[Mapping[str, str]], tuple[PlannedJob, loading.Code, dict[str, Any]]]
 
 _COPY_BYTES = 1 << 20
 
@@ -87,7 +88,7 @@ run = Command(
 )
 
 
-def run_as_script(job: Job) -> None:
+def run_as_script(job: PlannedJob) -> None:
     """Be the command line of the running script: `python FILE INPUT…` is `ringreduce run FILE INPUT…`.
 
     While the file is loaded as a job file, or imported by anybody, this does nothing: the guard
@@ -104,7 +105,7 @@ def run_as_script(job: Job) -> None:
 
 def _is_importing(frame: FrameType | None) -> bool:
     """True if we are called by the top level of a module, and it is not the running script."""
-    while frame is not None and frame.f_globals.get("__name__") == Job.__module__:
+    while frame is not None and frame.f_globals.get("__name__") == "mapreduce.interfaces.jobs":
         frame = frame.f_back
     return (
         frame is not None and frame.f_code.co_name == "<module>" and frame.f_globals["__name__"] != "__main__"
@@ -163,7 +164,7 @@ def execute(
 
             options["on_progress"] = (lambda _: None) if is_inline else reporter.update
             options["on_message"] = reporter.message
-            result = job.run(inputs, **options) if job.has_caches else local.run(job, inputs, **options)
+            result = (run_job if job.has_caches else local.run)(job, inputs, **options)
         with contextlib.closing(result):
             report = result.report()
         if output is None:

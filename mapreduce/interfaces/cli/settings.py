@@ -27,7 +27,7 @@ from mapreduce.errors import UsageError
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.spelling import closest
 
-__all__ = ["ENVIRONMENT_PREFIX", "SETTINGS_FILE", "SHARED", "environment_variable", "from_file", "tables"]
+__all__ = ["ENVIRONMENT_PREFIX", "SETTINGS_FILE", "SHARED", "TABLES", "environment_variable", "from_file"]
 
 ENVIRONMENT_PREFIX = "RINGREDUCE_"
 
@@ -36,14 +36,58 @@ SHARED = frozenset(
     {"cluster", "data", "exclude", "keep_in", "keys", "on", "peers", "quiet"}
     | {"readonly", "share", "temp_dir", "traceback", "via"}
 )
+# A table has the name of a command. `job.main()` reads the file too, and knows no command but `run`.
+TABLES = frozenset(
+    [
+        "attach",
+        "cancel",
+        "chaos",
+        "completion",
+        "dashboard",
+        "demo",
+        "df",
+        "down",
+        "drain",
+        "each",
+        "finish-output",
+        "forget-absent",
+        "get",
+        "health",
+        "history",
+        "init",
+        "jobs",
+        "kept",
+        "keys",
+        "launch",
+        "logs",
+        "ls",
+        "members",
+        "monitor",
+        "mrjob",
+        "new",
+        "peer",
+        "profile",
+        "put",
+        "python",
+        "report",
+        "restart",
+        "result",
+        "rm",
+        "run",
+        "scrub",
+        "status",
+        "streaming",
+        "submit",
+        "swarm",
+        "tasks",
+        "token",
+        "trash",
+        "up",
+        "where",
+        "why",
+    ]
+)
 _OPTION_OF = {"peers": "peer"}
-
-
-def tables() -> set[str]:
-    """Return the names that a table may have: those of the commands."""
-    from p2p.cli import COMMANDS
-
-    return set(COMMANDS)
 
 
 def environment_variable(option: str) -> str:
@@ -69,8 +113,8 @@ def from_file(command: str, options: Collection[str], path: str = SETTINGS_FILE)
     document = read_settings(path)
     shared = {key: value for key, value in document.items() if not isinstance(value, dict)}
     for table in document.keys() - shared.keys():
-        if table not in tables():
-            raise UsageError(f"{path}: there is no command for the table [{table}]{closest(table, tables())}")
+        if table not in TABLES:
+            raise UsageError(f"{path}: there is no command for the table [{table}]{closest(table, TABLES)}")
     own = {} if command in shared else document.get(command, {})  # "keys" is a setting and a command
     shared = _renamed(shared, path, SHARED, "above the tables")
     shared = {_OPTION_OF.get(key, key): value for key, value in shared.items()}

@@ -18,6 +18,7 @@ from mapreduce.interfaces.datasets.chains import Stage, as_csv_rows
 from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.caching.cached import Cached
+from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.fallbacks import Fallback
 from mapreduce.tasks.division.task_functions import Transform
 
@@ -40,7 +41,8 @@ class CachedStage(Stage):
 
     def applied(self, rows: Iterator[Any]) -> Iterator[Any]:
         """See `Stage.applied`."""
-        if task._caller is not None and (witnesses := task._caller.witnesses) is not None:
+        caller = current_caller()
+        if caller is not None and (witnesses := caller.witnesses) is not None:
             if witnesses.repeated is self.call.function:  # a stored result would prove nothing
                 return Stage.applied(self, rows)
             rows = witnesses.reaching(self.call.function, rows, is_called=False)
@@ -64,7 +66,8 @@ class CachedStage(Stage):
         from mapreduce.tasks.caching.cached_calls import CachedCalls
 
         call = self.call
-        fallback = Fallback(call, task._caller) if call.fallback and task._caller else None
+        caller = current_caller()
+        fallback = Fallback(call, caller) if call.fallback and caller else None
         calls = CachedCalls(
             self.cached,
             call.method,

@@ -54,6 +54,7 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import plain_pair
 from mapreduce.tasks.attempts.user_results import iterable_results
+from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.inner_calls import InnerCall, inner_call, timed_results
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults, Transform, calls_of
 
@@ -135,7 +136,8 @@ class Stage:
     def _callable(self, *, is_cached: bool = False) -> tuple[Call, Callable[[Any], Any], InnerCall | None]:
         """Return the call, its prepared function, and what repeats that. `skip:N` asks for each row."""
         call, function = self.call, self.prepared()
-        is_retried = task._caller is not None and (call.fallback or not task._caller.setup.is_lenient)
+        caller = current_caller()
+        is_retried = caller is not None and (call.fallback or not caller.setup.is_lenient)
         may_repeat = is_retried and self._may_repeat(function)
         if call.per_minute is not None and not call.overlap:
             from mapreduce.tasks.calls.rate_limits import spaced
@@ -165,7 +167,7 @@ class Stage:
     def _passed(
         self, call: Call, function: Callable[[Any], Any], inner: InnerCall | None, rows: Iterator[Any]
     ) -> Iterator[Any]:
-        caller = task._caller
+        caller = current_caller()
         if caller is not None and caller.witnesses is not None and not call.is_ours:
             users = function.key.function if type(function) is Keyed and function.key else call.function
             rows = caller.witnesses.reaching(users, rows, is_called=True)
@@ -197,8 +199,9 @@ class Stage:
         # A generator function neither runs nor returns anything when it is called.
         is_plain = isgeneratorfunction(function) and suits_core(function)
         results = map(function, rows) if is_plain else _collections(call, function, rows)
-        if task._caller is not None and task._caller.generator_limit_s and not call.is_ours:
-            results = map(partial(timed_results, task._caller.generator_limit_s, call.place), results)
+        caller = current_caller()
+        if caller is not None and caller.generator_limit_s and not call.is_ours:
+            results = map(partial(timed_results, caller.generator_limit_s, call.place), results)
         return chain.from_iterable(results)
 
 
@@ -268,7 +271,7 @@ class Chain:
         keeps_dtypes: NumPy arrays keep their dtype when the rows become tables.
         joins_files: The chain gets all files of a task at once; see
             `mapreduce.interfaces.datasets.rules.fused_reads`.
-        follows_reducer: It has functions of the user's, and runs in a reduce task; see `Step.then`.
+        follows_reducer: It has functions of the user's, and runs in a reduce task; see `PlannedStep.then`.
         reads_states: The step before has combined the rows for this step's aggregate.
     """
 
@@ -288,7 +291,8 @@ class Chain:
 
     def __call__(self, records: Iterator[Any]) -> Iterator[Any]:
         rows = self._rows_of(records)
-        run = None if task._caller is None else task._caller.run
+        caller = current_caller()
+        run = None if caller is None else caller.run
         if run is None:
             rows = self._applied(slice(None), rows)
         else:

@@ -14,8 +14,8 @@ from dataclasses import replace
 from mapreduce.interfaces.datasets.chains import Chain, Stage
 from mapreduce.interfaces.datasets.verb_functions import each_value, listed
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Step, identity
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.job import identity
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.packing.specs.whole_tasks import (
     ONE_PARTITION,
     ONE_REPARTITION,
@@ -24,6 +24,7 @@ from mapreduce.packing.specs.whole_tasks import (
     asks_for_one_partition,
     inherited,
 )
+from mapreduce.planned import PlannedStep
 
 __all__ = ["hinders_cache", "hinders_fallback", "with_chosen_tasks", "with_declarations"]
 
@@ -31,7 +32,7 @@ __all__ = ["hinders_cache", "hinders_fallback", "with_chosen_tasks", "with_decla
 _GATHERING_VERBS = ("limit", "sample")
 
 
-def with_declarations(step: Step) -> Step:
+def with_declarations(step: PlannedStep) -> PlannedStep:
     """Return a step, and the one that follows it, with the `divisible=` of their functions."""
     if step.then is not None:
         step = replace(step, then=with_declarations(step.then))
@@ -60,7 +61,7 @@ def hinders_cache(stages: tuple[Stage, ...], added: Stage) -> bool:
         return False
     if not calls.multiple or (added.cached and calls.expands):
         return True
-    step = with_declarations(Step(mapper=chain))
+    step = with_declarations(PlannedStep(mapper=chain))
     return not (step.divisible or step.is_sliceable)
 
 
@@ -78,7 +79,7 @@ def hinders_fallback(stages: tuple[Stage, ...], added: Stage) -> bool:
     return False
 
 
-def with_chosen_tasks(verb: str, step: Step, earlier: Mapping[str, Step]) -> Step:
+def with_chosen_tasks(verb: str, step: PlannedStep, earlier: Mapping[str, PlannedStep]) -> PlannedStep:
     """Return a verb's step with the options that keep its tasks whole, given the steps before it."""
     whole_maps = (
         _choice_of(step.inputs) if isinstance(step.inputs, OwnInputs) else inherited(earlier, step.after)

@@ -19,7 +19,6 @@ from types import FunctionType, ModuleType
 from typing import Any, ClassVar, Literal
 from weakref import WeakValueDictionary
 
-from mapreduce.context import task
 from mapreduce.equality import equal_values
 from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import Constructor, async_kind, instance_of, is_mapper_class
@@ -35,6 +34,7 @@ from mapreduce.system.annotations import (
     signature_of,
 )
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.calls.current import current_caller
 
 __all__ = ["Call", "Definition", "accepts", "caller"]
 
@@ -131,7 +131,8 @@ class Call:
 
     def prepared(self) -> Callable[[Any], Any]:
         """Return a function of one argument. Call this in the task."""
-        building = nullcontext if task._caller is None else task._caller.building
+        caller = current_caller()
+        building = nullcontext if caller is None else caller.building
         try:
             function: Callable[..., Any] = instance_of(self.function, building)
         except Exception as error:

@@ -21,6 +21,7 @@ from mapreduce.instances import instance_of
 from mapreduce.interfaces.datasets.chains import BATCH_ROWS, Stage, as_csv_rows
 from mapreduce.records.values.memory_sizes import next_chunk
 from mapreduce.tasks.calls.call_runners import loop_of_process
+from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division.task_functions import Transform
@@ -85,8 +86,9 @@ class StageCalls:
     def _build_on_loop(self) -> None:
         """A client that `__init__` builds belongs to the loop that is running then."""
         try:
-            assert task._caller is not None
-            with task._caller.building():
+            caller = current_caller()
+            assert caller is not None
+            with caller.building():
                 loop_of_process().call(partial(instance_of, self.call.function))
         except Exception as error:
             vars(error)["is_of_job"] = True  # no bad record
@@ -112,7 +114,7 @@ class StageCalls:
 
 def overlapped_rows(stage: Stage, rows: Iterator[Any], limit: int | None) -> Iterator[Any]:
     """Return the stage's rows, given those before it. The chain stops after `limit` of its own."""
-    caller = task._caller
+    caller = current_caller()
     assert caller is not None, "only a task calls it"
     if id(stage.call) not in caller.windows:
         caller.windows[id(stage.call)] = Window(StageCalls(stage), caller, limit)
@@ -124,7 +126,7 @@ def overlapped_rows(stage: Stage, rows: Iterator[Any], limit: int | None) -> Ite
 
 def overlapping(calls: StageCalls, transform: Transform, records: Iterator[Any]) -> Iterator[Any]:
     """Stand for the `transform` of an attempt that skips bad records, and has no tape."""
-    caller = task._caller
+    caller = current_caller()
     assert caller is not None, "only a task calls it"
     window = caller.windows[id(calls.call)] = Window(calls, caller)
     return transform(window.ahead(records))

@@ -17,7 +17,7 @@ from mapreduce.interfaces.datasets.compiling.flows import Flow
 from mapreduce.interfaces.datasets.logical.nodes import Node
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.verdicts import judging_once
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 
 __all__ = ["RULES", "Action", "NodeRule", "Plan", "Rule", "plan"]
 
@@ -99,8 +99,8 @@ class Plan(Generic[T]):
         rules: These rules have changed the steps or their tasks.
     """
 
-    job: Job
-    unsliced: Job
+    job: PlannedJob
+    unsliced: PlannedJob
     compiler: Compiler
     closed: T
     options: Mapping[str, Any]
@@ -163,7 +163,7 @@ def _function_of(rule: NodeRule | Rule) -> Any:
     return getattr(import_module(f"{__package__}.rules.{module}"), name)
 
 
-def _outline(job: Job, rule: Rule) -> list[object]:
+def _outline(job: PlannedJob, rule: Rule) -> list[object]:
     """Return what differs once a rule has applied. Comparing whole steps would compare the user's objects."""
     if rule.follows_slots:  # it also marks steps whose tasks stay
         return [(name, step.pieces, step.slices) for name, step in job.steps.items()]

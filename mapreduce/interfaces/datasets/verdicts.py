@@ -30,9 +30,9 @@ from typing import NamedTuple
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.rules.plain_functions import Work, row_work_of, work_of
 from mapreduce.interfaces.datasets.rules.step_graph import stages_of
-from mapreduce.job import Step
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.row_state import may_carry_state, may_change_state
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.division.task_functions import (
     TaskFunction,
     calls_of,
@@ -69,7 +69,7 @@ class Division(NamedTuple):
 class Verdict:
     """The answers for one step. Its `then` and its `sides` are steps with verdicts of their own."""
 
-    step: Step
+    step: PlannedStep
 
     @cached_property
     def calls(self) -> tuple[Call, ...]:
@@ -165,7 +165,7 @@ class Verdict:
         return [call for call in self.calls if not call.divisible]
 
 
-def verdict_of(step: Step) -> Verdict:
+def verdict_of(step: PlannedStep) -> Verdict:
     """Return a step's verdict; within `judging_once`, always the same one."""
     return _verdicts.get({}).setdefault(id(step), Verdict(step))
 

@@ -14,7 +14,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.interfaces.sessions.naming import JobNames
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.damage import SKIPPED
 from mapreduce.reports.report.job_report import check_reports, is_page, write_report
 from mapreduce.system import warning_lines
@@ -71,7 +71,7 @@ class Watch:
 
     @contextmanager
     def job(
-        self, job: Job, reports: deque[dict[str, Any]], *, flows: bool = False
+        self, job: PlannedJob, reports: deque[dict[str, Any]], *, flows: bool = False
     ) -> Iterator[dict[str, Any]]:
         """Yield the options with which a job is watched. The block appends its report to `reports`.
 
@@ -110,7 +110,7 @@ class Watch:
                     self.tell(f"{warning_lines.PREFIX}Csv: {name}: {count:,}; {remedy}")
         self._add(reports[-1])
 
-    def _may_skip(self, job: Job) -> bool:
+    def _may_skip(self, job: PlannedJob) -> bool:
         is_given = self._options.get("on_bad_record") not in (None, "fail")
         return is_given or any(step.skip_limit for step in job.steps.values())
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from mapreduce.errors import InputError
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 
 __all__ = ["has_sampled_reader", "respell_remedies"]
 
@@ -21,7 +21,7 @@ _FLAGS = {
 }
 
 
-def has_sampled_reader(job: Job) -> bool:
+def has_sampled_reader(job: PlannedJob) -> bool:
     """Whether `read_csv` has made the reader of a step."""
     return any(getattr(step.reader, "inferred", None) is not None for step in job.steps_with_sides.values())
 

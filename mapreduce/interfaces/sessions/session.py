@@ -24,6 +24,7 @@ from weakref import WeakSet
 
 from mapreduce.engines.engine import engine_for
 from mapreduce.engines.local.warm import WarmWorkers
+from mapreduce.engines.running import run_job
 from mapreduce.errors import InputError, JobDefinitionError, JobError, UsageError, note_details
 from mapreduce.interfaces.sessions import default_engine
 from mapreduce.interfaces.sessions.default_engine import (
@@ -37,13 +38,14 @@ from mapreduce.interfaces.sessions.displaying import Watch
 from mapreduce.interfaces.sessions.job_ownership import Retention, SignalGuard, owning
 from mapreduce.interfaces.sessions.remedies import has_sampled_reader, respell_remedies
 from mapreduce.interfaces.sessions.user_errors import advise_option, cause_of, reword
-from mapreduce.job import Job, identity
 from mapreduce.packing.specs.options import checked
 from mapreduce.packing.user_code.environment import variables_of
+from mapreduce.packing.user_code.relative_paths import beside_caller
 from mapreduce.packing.user_code.short_tracebacks import shorten_our_errors
 from mapreduce.packing.user_code.state.capture import Capture
 from mapreduce.packing.user_code.state.job_pickles import note_unopened, packed_captures
 from mapreduce.plan import DEFAULT_KEEP_IN, DEFAULT_KEEP_TTL_S
+from mapreduce.planned import PlannedJob, named_side_files
 from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.sharing.paths import SharedPaths, configured_paths, shared_paths
 from mapreduce.system.sharing.readonly_paths import configured_readonly, readonly_paths, with_readonly
@@ -51,6 +53,7 @@ from mapreduce.system.sharing.readonly_paths import configured_readonly, readonl
 if TYPE_CHECKING:
     from mapreduce.engines.kept.steps import KeptSteps
     from mapreduce.engines.local.flowing import FlowingJob
+    from mapreduce.interfaces.jobs import Job
     from mapreduce.reports.report.result import Result
 
     FilePath = str | os.PathLike[str]
@@ -198,7 +201,7 @@ class Session:
         """Show a message where its jobs show theirs."""
         self.watch.tell(text)
 
-    def run(self, job: Job, functions: object = (), **options: Any) -> Result:  # noqa: ARG002  # as released
+    def run(self, job: Job | PlannedJob, functions: object = (), **options: Any) -> Result:  # noqa: ARG002  # as released
         """Run a job whose steps name their own inputs. `functions` has no effect.
 
         Callbacks among the options are called after the session's own.
@@ -228,7 +231,7 @@ class Session:
                     self.warm_workers.named(lambda: any(map(leaves_state, captures))),
                     self.warm_workers.lent(lambda: any(map(leaves_state, captures))),
                 ):
-                    result = job.run(**options)
+                    result = run_job(job, **options)
                 self.reports.append(result.report())
         except JobError as error:
             reword(error)
@@ -252,14 +255,14 @@ class Session:
         if self._is_here_by_default and (note := _note_once()):
             self.tell(note)
 
-    def with_initializer(self, job: Job) -> Job:
+    def with_initializer(self, job: PlannedJob) -> PlannedJob:
         """Return the job with the session's initializer in each step."""
         if self.initializer is None:
             return job
         steps = {name: replace(step, initializer=self.initializer) for name, step in job.steps.items()}
         return replace(job, steps=steps)
 
-    def flowing(self, job: Job, run: Callable[..., Result] | None = None) -> FlowingJob:
+    def flowing(self, job: PlannedJob, run: Callable[..., Result] | None = None) -> FlowingJob:
         """Begin a job whose parts are read while it runs. `run` stands in for the session's own."""
         from mapreduce.engines.local.flowing import FlowingJob
 
@@ -277,7 +280,7 @@ class Session:
         if self.engine.outlives_client:
             self.signals.open()
 
-    def _check_size(self, job: Job) -> None:
+    def _check_size(self, job: PlannedJob) -> None:
         """Raise `UsageError` if a job has more steps than the engine takes."""
         most = self.engine.max_steps
         if most is not None and len(job.steps) > most:
@@ -421,7 +424,7 @@ def session(
         if not callable(initializer):
             raise TypeError(f"initializer={initializer!r}: expected a function")
         options["initializer"] = partial(initializer, *initargs)
-    files = Job(identity, side_files=side_files).side_files
+    files = beside_caller(named_side_files(side_files)) if side_files else {}
     options |= {"pickled": pickled, "side_files": files, "keep_results": keep_results}
     if not isinstance(optimize, bool):
         raise TypeError(f"optimize={optimize!r}: expected True or False")

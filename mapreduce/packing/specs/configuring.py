@@ -12,12 +12,13 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import UsageError
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs, own_inputs
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.packing.specs.whole_tasks import with_division_options
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.code_packing import pack, repack
 from mapreduce.packing.user_code.parameters import check_param_names
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import check_table_results
 from mapreduce.records.inputs.split_planning import paths_of
 from mapreduce.system.spelling import closest
@@ -28,7 +29,7 @@ if TYPE_CHECKING:
 __all__ = ["check_call", "configured", "for_swarm"]
 
 
-def check_call(job: Job, inputs: Any, options: Mapping[str, Any]) -> list[str]:
+def check_call(job: PlannedJob, inputs: Any, options: Mapping[str, Any]) -> list[str]:
     """Check the inputs and parameters that a program has passed, and return the inputs' paths.
 
     Raises:
@@ -50,7 +51,7 @@ def check_call(job: Job, inputs: Any, options: Mapping[str, Any]) -> list[str]:
     return paths
 
 
-def _undeclared(job: Job, params: Mapping[str, Any]) -> list[str]:
+def _undeclared(job: PlannedJob, params: Mapping[str, Any]) -> list[str]:
     """Refuse a likely misspelling, and return warnings for other names: tasks may read those all the same."""
     unknown = [name for name in params if name not in job.params]
     left_at_default = [str(name) for name in job.params if name not in params]
@@ -65,7 +66,9 @@ def _undeclared(job: Job, params: Mapping[str, Any]) -> list[str]:
     ]
 
 
-def configured(job: Job, options: JobOptions, inputs: Sequence[str] = ()) -> tuple[Job, Code | None]:
+def configured(
+    job: PlannedJob, options: JobOptions, inputs: Sequence[str] = ()
+) -> tuple[PlannedJob, Code | None]:
     """Return a job, and its packed `code` option if there is one, as the options and inputs change them.
 
     Raises:
@@ -100,7 +103,9 @@ def configured(job: Job, options: JobOptions, inputs: Sequence[str] = ()) -> tup
     return replace(job, **limits) if limits else job, code
 
 
-def for_swarm(job: Job, code: Code | None, limit: int | None, records: Any = None) -> tuple[Job, Code]:
+def for_swarm(
+    job: PlannedJob, code: Code | None, limit: int | None, records: Any = None
+) -> tuple[PlannedJob, Code]:
     """Return a job and its code, with the limit on records that the embedded engine keeps by itself.
 
     The limit travels in the job, not in its plan: a peer that does not know it then refuses the job, where
@@ -117,7 +122,9 @@ def _given(**values: Any) -> dict[str, Any]:
     return {name: value for name, value in values.items() if value is not None}
 
 
-def _for_inputs(job: Job, step: Step, inputs: Sequence[str], options: JobOptions) -> Step:
+def _for_inputs(
+    job: PlannedJob, step: PlannedStep, inputs: Sequence[str], options: JobOptions
+) -> PlannedStep:
     """Return a step whose Parquet readers know the types of Delta partitions."""
     sides = getattr(step.reader, "sides", (step.reader,))
     if step.after or not any(hasattr(reader, "folder_types") for reader in sides):
@@ -132,7 +139,7 @@ def _for_inputs(job: Job, step: Step, inputs: Sequence[str], options: JobOptions
     return with_declared_folders(job, step, paths, hidden=bool(options.get("hidden")))
 
 
-def _step_with(name: str, step: Step, decoding: Mapping[str, str], options: JobOptions) -> Step:
+def _step_with(name: str, step: PlannedStep, decoding: Mapping[str, str], options: JobOptions) -> PlannedStep:
     on_bad_record = options["on_bad_record"]
     if options["skip_damaged_files"] and not step.after:
         step = replace(step, skips_damaged_files=True)

@@ -17,8 +17,9 @@ from contextlib import suppress
 from pathlib import Path
 
 from mapreduce.errors import OutputError
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs, sources_of
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import sources_of
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_ring, shown
 from mapreduce.records.inputs.split_planning import InputSource
@@ -35,7 +36,7 @@ __all__ = ["check_job_reads_folders", "check_no_column_is_lost", "omits_folder_c
 MAX_LINE_BYTES = 1 << 20
 
 
-def check_job_reads_folders(job: Job, sources: Sequence[InputSource], output: str) -> None:
+def check_job_reads_folders(job: PlannedJob, sources: Sequence[InputSource], output: str) -> None:
     """Raise `OutputError` if a job would lose a column by replacing `output`."""
     if not any("=" in source.name for source in sources):
         return
@@ -96,7 +97,7 @@ def _may_be_marked(url: str) -> bool:
         return True
 
 
-def _ignores_folders(step: Step) -> bool:
+def _ignores_folders(step: PlannedStep) -> bool:
     from mapreduce.packing.user_code.state.reach import reach
 
     if not omits_folder_columns(step.reader):

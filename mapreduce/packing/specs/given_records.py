@@ -21,13 +21,14 @@ from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar
 from xxhash import xxh3_64_intdigest, xxh3_128
 
 from mapreduce.errors import InputError
-from mapreduce.job import Job, batch_kind
+from mapreduce.job import batch_kind
 from mapreduce.job_checks import takes_pairs
 from mapreduce.packing.user_code import class_table
 from mapreduce.packing.user_code.by_reference import packed_value
 from mapreduce.packing.user_code.code import MAIN
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.split_planning import SMALL_FILE_TASKS, InputSource
 from mapreduce.records.inputs.streams import open_source
 from mapreduce.records.readers.batches import FromStart, ListBatch
@@ -53,8 +54,8 @@ watchers: list[Callable[..., None]] = []
 
 
 def from_memory(
-    job: Job, directory: str, options: JobOptions, *, here: bool = False
-) -> tuple[Job, list[InputSource]]:
+    job: PlannedJob, directory: str, options: JobOptions, *, here: bool = False
+) -> tuple[PlannedJob, list[InputSource]]:
     """Write input from memory to files.
 
     Args:
@@ -95,7 +96,7 @@ def from_memory(
     return replace(job, steps=steps), list(files)
 
 
-def _encoding_of(job: Job) -> str:
+def _encoding_of(job: PlannedJob) -> str:
     """Return the encoding that the job's reader expects."""
     encodings = [getattr(step.reader, "encoding", None) for step in job.steps.values() if not step.after]
     return next(filter(None, encodings), "utf-8")

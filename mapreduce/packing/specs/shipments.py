@@ -34,7 +34,6 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed
-from mapreduce.job import Job
 from mapreduce.packing.specs import bundling, environments
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.packing.specs.package_choice import ANY
@@ -46,6 +45,7 @@ from mapreduce.packing.user_code.imported_names import in_items, in_pickle
 from mapreduce.packing.user_code.versions import PROCESSORS, own_processor, parse_platform
 from mapreduce.packing.user_code.whose_code import ENGINE_MODULES
 from mapreduce.plan import LAUNCH_STEP
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.part_workers import EachPart
 from mapreduce.system.changes.stamps import Stamp, stamp_of
@@ -216,7 +216,7 @@ class Shipment:
         )
 
 
-def needed_by_engine(job: Job, options: JobOptions, sources: Sequence[InputSource]) -> list[str]:
+def needed_by_engine(job: PlannedJob, options: JobOptions, sources: Sequence[InputSource]) -> list[str]:
     """Return the modules that tasks import to read a job's inputs and parameters, and to write its result."""
     readers = {type(step.reader).__name__ for step in job.steps_with_sides.values()}
     has_tables = "Parquet" in readers or any(step.uses_tables for step in job.steps.values())

@@ -14,7 +14,6 @@ from types import FunctionType
 from typing import Any
 
 from mapreduce.errors import BadValue, JobDefinitionError
-from mapreduce.job import Job
 from mapreduce.packing.specs.spec import (
     MAX_CODE_BYTES,
     MAX_COLUMN_BYTES,
@@ -25,6 +24,7 @@ from mapreduce.packing.specs.spec import (
 )
 from mapreduce.packing.user_code.by_reference import packed_value
 from mapreduce.packing.user_code.state.reach import reach
+from mapreduce.planned import PlannedJob
 from mapreduce.records.values.columns import pack_column
 
 __all__ = ["check_job", "check_whole"]
@@ -34,7 +34,7 @@ _REMEDY_FOR_CALLS = "pass it as an argument, or in initargs"
 _STEP_FIELDS = ("mapper", "reducer", "combiner", "partitioner", "sort_values", "setup", "teardown", "reader")
 
 
-def check_job(job: Job, code: JobCode, params: Mapping[str, Any]) -> None:
+def check_job(job: PlannedJob, code: JobCode, params: Mapping[str, Any]) -> None:
     """Check all that does not depend on the inputs.
 
     Args:
@@ -86,7 +86,7 @@ def check_whole(spec: JobSpec, size_bytes: int, limit_bytes: int) -> None:
     )
 
 
-def _runs_calls(job: Job) -> bool:
+def _runs_calls(job: PlannedJob) -> bool:
     """Whether an executor has made the job. Its user knows neither steps nor `setup()`."""
     return any(
         type(step.mapper).__module__.startswith("mapreduce.extensions.calls.") for step in job.steps.values()
@@ -121,7 +121,7 @@ def _pickled_bytes(value: Any) -> int:
     return 0
 
 
-def _carried(job: Job) -> Iterator[tuple[str, Any]]:
+def _carried(job: PlannedJob) -> Iterator[tuple[str, Any]]:
     """Yield the values that a job's pickle may contain, each with a name for messages."""
     for name, value in job.params.items():
         yield f"the default of parameter {name!r}", value

@@ -17,7 +17,7 @@ from typing import Any
 
 from mapreduce.concurrency import limit_of_maps, limit_of_reduces
 from mapreduce.errors import BadValue, JobDefinitionError, UsageError
-from mapreduce.job import UNNAMED, Job, Step, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.needs import amounts_of
 from mapreduce.packing.specs.environments import name_of
 from mapreduce.packing.specs.options import JobOptions, SubmitOptions, output_style, with_defaults
@@ -47,6 +47,7 @@ from mapreduce.plan import (
     default_partitions,
     execution_order,
 )
+from mapreduce.planned import UNNAMED, PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import InputSource, one_split, plan_splits
 from mapreduce.records.readers import Text
 from mapreduce.records.values.columns import pack_column
@@ -63,7 +64,7 @@ DEFAULTS: SubmitOptions = with_defaults({})
 
 
 def spec_of(
-    job: Job,
+    job: PlannedJob,
     code: JobCode,
     sources: Sequence[InputSource],
     options: SubmitOptions = DEFAULTS,
@@ -133,7 +134,7 @@ def _stored_format(options: JobOptions) -> str:
 
 
 def _planned_splits(
-    job: Job, sources: Sequence[InputSource], options: JobOptions
+    job: PlannedJob, sources: Sequence[InputSource], options: JobOptions
 ) -> tuple[Mapping[str, Sequence[Split]], int]:
     """Return the splits of each step that reads inputs, and the split size of the other steps."""
     split_bytes = options["split_bytes"]
@@ -152,14 +153,16 @@ def _planned_splits(
     return splits, split_bytes
 
 
-def _has_too_many_tasks(job: Job, splits: Mapping[str, Sequence[Split]]) -> bool:
+def _has_too_many_tasks(job: PlannedJob, splits: Mapping[str, Sequence[Split]]) -> bool:
     """Whether these splits of the first steps give a step too many tasks for a ring."""
     parts = {name: len(own) for name, own in splits.items() if job.steps[name].map_only}
     later = [sum(parts.get(name, 0) for name in set(step.after)) for step in job.steps.values()]
     return max([*map(len, splits.values()), *later]) > MAX_TASKS
 
 
-def _first_splits(job: Job, step: Step, sources: Sequence[InputSource], split_bytes: int) -> list[Split]:
+def _first_splits(
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], split_bytes: int
+) -> list[Split]:
     if step.limit and sources_of(job, step, sources):
         whole_files = plan_splits(sources_of(job, step, sources), step.reader or Text(), sys.maxsize)
         # Only a task that reads the files in order can count the first records.
@@ -167,13 +170,13 @@ def _first_splits(job: Job, step: Step, sources: Sequence[InputSource], split_by
     return task_inputs(job, step, sources, split_bytes)
 
 
-def _partitions(step: Step, options: JobOptions) -> int:
+def _partitions(step: PlannedStep, options: JobOptions) -> int:
     return 0 if step.map_only else step.partitions or options["partitions"] or 0
 
 
 def _step(
     name: str,
-    job: Job,
+    job: PlannedJob,
     order: list[str],
     sources: Sequence[InputSource],
     splits: Sequence[Split],
@@ -243,7 +246,7 @@ def _packed_values(values: Mapping[str, Any]) -> PackedColumn:
     return PackedColumn(form=form, data=data)
 
 
-def _side_files(job: Job, on_ring: set[str]) -> dict[str, bytes]:
+def _side_files(job: PlannedJob, on_ring: set[str]) -> dict[str, bytes]:
     found: dict[str, bytes] = {}
     left = MAX_SIDE_BYTES
     for name, path in side_file_paths({k: v for k, v in job.side_files.items() if k not in on_ring}).items():

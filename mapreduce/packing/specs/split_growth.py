@@ -17,9 +17,9 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import lazy_splits, own_inputs, sources_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, GROWN_TASKS, Split
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import InputSource
 
 __all__ = ["grown_for_ring"]
@@ -31,7 +31,7 @@ LATER_GROWTH = 4
 
 
 def grown_for_ring(
-    job: Job, sources: Sequence[InputSource], splits: Mapping[str, Sequence[Split]]
+    job: PlannedJob, sources: Sequence[InputSource], splits: Mapping[str, Sequence[Split]]
 ) -> tuple[dict[str, Sequence[Split]], int]:
     """Return fewer splits for the first steps, and the split size of the later ones."""
     total = sum(map(len, splits.values()))
@@ -45,7 +45,7 @@ def grown_for_ring(
 
 
 def _doubled(
-    job: Job, step: Step, sources: Sequence[InputSource], splits: Sequence[Split], most: int
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], splits: Sequence[Split], most: int
 ) -> tuple[Sequence[Split], int]:
     """Double a first step's splits until `most` are left, if possible; return them and the factor."""
     own = own_inputs(step)

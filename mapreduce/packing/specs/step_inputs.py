@@ -22,8 +22,9 @@ from math import log2
 from typing import Any, BinaryIO
 
 from mapreduce.errors import InputError, UsageError
-from mapreduce.job import Job, Step
+from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, SAMPLE_SPLIT_BYTES, Split, wide_shares, wide_tasks
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import reads_named_columns, runs_on_arrow
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.records.inputs.remarks import Remarks
@@ -39,13 +40,11 @@ from mapreduce.records.inputs.split_planning import (
 from mapreduce.records.inputs.stretches import LazySplits
 
 __all__ = [
-    "Items",
-    "OwnInputs",
-    "Window",
     "all_sources",
     "has_users_reader",
     "is_among",
     "is_from_memory",
+    "item_starts",
     "lazy_splits",
     "own_inputs",
     "paths_of_steps",
@@ -64,115 +63,37 @@ UNCUT_FILES = 8
 MAX_SUMMED_BYTES = 256 << 20
 
 
-@dataclass(frozen=True, slots=True, eq=False)
-class Items:
-    """Values from memory, of which each task reads `per_task`.
-
-    Attributes:
-        may_vary: The user has not chosen `per_task`, so before a named keep the values decide where tasks
-            begin.
-        is_ours: A verb has made the values, and chosen `per_task`.
-    """
-
-    values: Sequence[Any]
-    per_task: int
-    may_vary: bool = False
-    is_ours: bool = False
-
-    def starts(self, job: Job) -> Sequence[int]:
-        """Return the position of each task's first value in a job that reads them."""
-        from mapreduce.packing.specs.given_records import stable_starts
-
-        readers = [
-            own_inputs(step) for step in job.steps.values() if step.inputs and own_inputs(step).owner is self
-        ]
-        batch_rows = max(one.batch_rows for one in readers) if self.may_vary else 1
-        if self.may_vary and any(one.is_stable for one in readers):
-            return stable_starts(self.values, batch_rows)
-        return range(0, len(self.values) or 1, -(-self.per_task // batch_rows) * batch_rows)
-
-
-@dataclass(slots=True, eq=False)
-class Window:
-    """The splits from `start` to before `stop`. Planning sets `total` to the number of all splits."""
-
-    start: int
-    stop: int
-    total: int = 0
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OwnInputs:
-    """What a step reads instead of the job's inputs.
-
-    Attributes:
-        paths: They are files, directories, globs or URLs.
-        items: If they are set, the step reads them instead of paths.
-        split_bytes: It overrides the job's value, unless it is 0.
-        spreads: A small input is cut into more tasks, since the step's function may be slow.
-        is_stable: A file's splits must not depend on other files, so that kept tasks can be reused.
-        batch_rows: The step's function wants this many rows at a time.
-        batch_files: A task needs up to this many files for one batch. It is 0 if batches do not span files.
-        window: Only these splits run.
-        expected_splits: The step's `slices` were chosen for these splits.
-        has_part_per_split: The step shuffles only to join its slices, and is cut like one without a shuffle.
-        whole_files: This is the user's choice, if any; see `mapreduce.interfaces.datasets.slicing.cutting`.
-        has_stateful_function: A function may carry state, and the user has not chosen how the input is cut.
-        has_chosen_tasks: The user has given `whole_files`, or the size of the items' tasks.
-        follows_earlier_job: An earlier job of the same action has read the rows before these.
-        adds_folder_columns: The step's mapper gives its rows the columns that folders name.
-        is_sample: The step only looks at the files for a later job, which reports what is wrong with them.
-        is_aligned: With `spreads`, each split fits within a default split, which a ring stores on one peer.
-        skipped: No task reads the files of these names. The others share tasks as they would with them.
-        width: The splits are enough for so many slots, if the input has more than `wide_from_bytes`; see
-            `mapreduce.interfaces.datasets.rules.widths`.
-    """
-
-    paths: tuple[str, ...] = ()
-    items: Items | None = None
-    split_bytes: int = 0
-    spreads: bool = False
-    is_stable: bool = False
-    window: Window | None = None
-    batch_rows: int = 1
-    batch_files: int = 0
-    expected_splits: tuple[Split, ...] = ()
-    has_part_per_split: bool = False
-    whole_files: bool | None = None
-    has_stateful_function: bool = False
-    has_chosen_tasks: bool = False
-    follows_earlier_job: bool = False
-    adds_folder_columns: bool = False
-    is_sample: bool = False
-    is_aligned: bool = False
-    skipped: frozenset[str] = frozenset()
-    width: int = 0
-    wide_from_bytes: int = 0
-
-    @property
-    def owner(self) -> Items | tuple[str, ...]:
-        """What marks its sources. Steps that name the same paths share them."""
-        return self.items or self.paths
-
-
 @dataclass(frozen=True, slots=True, kw_only=True)
 class _OwnSource(InputSource):
     owner: Items | tuple[str, ...] = ()
 
 
-def own_inputs(step: Step) -> OwnInputs:
+def own_inputs(step: PlannedStep) -> OwnInputs:
     """Return what a step says about its inputs."""
     return (
         step.inputs if isinstance(step.inputs, OwnInputs) else OwnInputs(paths=tuple(paths_of(step.inputs)))
     )
 
 
-def paths_of_steps(job: Job) -> list[str]:
+def item_starts(items: Items, job: PlannedJob) -> Sequence[int]:
+    """Return the position of each task's first value in a job that reads them."""
+    from mapreduce.packing.specs.given_records import stable_starts
+
+    readers = [
+        own_inputs(step) for step in job.steps.values() if step.inputs and own_inputs(step).owner is items
+    ]
+    batch_rows = max(one.batch_rows for one in readers) if items.may_vary else 1
+    if items.may_vary and any(one.is_stable for one in readers):
+        return stable_starts(items.values, batch_rows)
+    return range(0, len(items.values) or 1, -(-items.per_task // batch_rows) * batch_rows)
+
+
+def paths_of_steps(job: PlannedJob) -> list[str]:
     """Return the inputs that a job's steps name themselves."""
     return [path for step in job.steps.values() if step.inputs for path in own_inputs(step).paths]
 
 
-def has_users_reader(step: Step) -> bool:
+def has_users_reader(step: PlannedStep) -> bool:
     """Whether the user's code reads a step's files. It may be slow, or notice where a split begins."""
     if step.reader is None:
         return False
@@ -193,7 +114,7 @@ def is_from_memory(source: InputSource) -> bool:
     return isinstance(source, _OwnSource) and isinstance(source.owner, Items)
 
 
-def sources_to_plan(job: Job, inputs: Sequence[str], work: str, *, hidden: bool) -> list[InputSource]:
+def sources_to_plan(job: PlannedJob, inputs: Sequence[str], work: str, *, hidden: bool) -> list[InputSource]:
     """Return `all_sources` without warnings, for a job that is only planned."""
     find = partial(expand, hidden=hidden)
     return all_sources(
@@ -202,7 +123,7 @@ def sources_to_plan(job: Job, inputs: Sequence[str], work: str, *, hidden: bool)
 
 
 def all_sources(
-    job: Job,
+    job: PlannedJob,
     given: list[InputSource],
     named: Sequence[str],
     *,
@@ -269,7 +190,7 @@ def _owned_by(owner: Items | tuple[str, ...], sources: list[InputSource]) -> lis
 
 
 def _checked_by_step(
-    steps: dict[str, Step],
+    steps: dict[str, PlannedStep],
     sources: list[InputSource],
     named: Sequence[str],
     remarks: Remarks,
@@ -277,12 +198,16 @@ def _checked_by_step(
 ) -> list[InputSource]:
     """Check sources against these steps only: the job's other steps read other files."""
     for name, step in steps.items():
-        sources = _checked(Job(steps={name: step}), sources, named, remarks, warn)
+        sources = _checked(PlannedJob(steps={name: step}), sources, named, remarks, warn)
     return sources
 
 
 def _checked(
-    job: Job, sources: list[InputSource], named: Sequence[str], remarks: Remarks, warn: Callable[[str], Any]
+    job: PlannedJob,
+    sources: list[InputSource],
+    named: Sequence[str],
+    remarks: Remarks,
+    warn: Callable[[str], Any],
 ) -> list[InputSource]:
     if not reads_named_columns(job):
         return sources
@@ -291,18 +216,20 @@ def _checked(
     return checked_sources(job, sources, named, remarks, warn)
 
 
-def _written(items: Items, prefix: str, job: Job, into: BinaryIO | None, *, here: bool) -> list[InputSource]:
+def _written(
+    items: Items, prefix: str, job: PlannedJob, into: BinaryIO | None, *, here: bool
+) -> list[InputSource]:
     from mapreduce.packing.specs.given_records import written_items
 
     count = len(items.values)
     write = partial(written_items, items.values, here=here)
     return [
         replace(write(start, stop, f"{prefix}-{task:05d}", into), name=f"items/{task:05d}")
-        for task, (start, stop) in enumerate(pairwise([*items.starts(job), count]))
+        for task, (start, stop) in enumerate(pairwise([*item_starts(items, job), count]))
     ]
 
 
-def sources_of(job: Job, step: Step, sources: Sequence[InputSource]) -> Sequence[InputSource]:
+def sources_of(job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource]) -> Sequence[InputSource]:
     """Return the files that a first step reads: its own, else the job's, unless a later join names some."""
     if step.sides:
         return [file for side in step.sides.values() for file in sources_of(job, side, sources)]
@@ -319,13 +246,15 @@ def sources_of(job: Job, step: Step, sources: Sequence[InputSource]) -> Sequence
     return divided_sources(job, step, sources)
 
 
-def splits_of(job: Job, step: Step, sources: Sequence[InputSource], split_bytes: int) -> list[Split]:
+def splits_of(
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], split_bytes: int
+) -> list[Split]:
     """Return the splits of a first step, given all sources of its job."""
     return list(lazy_splits(job, step, sources, split_bytes))
 
 
 def lazy_splits(
-    job: Job, step: Step, sources: Sequence[InputSource], split_bytes: int, growth: int = 1
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], split_bytes: int, growth: int = 1
 ) -> LazySplits:
     """Like `splits_of`. Those whose size the step has not chosen are `growth` times as large."""
     from mapreduce.records.readers import Text
@@ -368,7 +297,9 @@ def _without(names: frozenset[str], splits: list[Split]) -> list[Split]:
     return [one_split(files) for files in shares if files] or splits[:1]
 
 
-def _fitting_split_bytes(job: Job, step: Step, files: Sequence[InputSource], split_bytes: int) -> int:
+def _fitting_split_bytes(
+    job: PlannedJob, step: PlannedStep, files: Sequence[InputSource], split_bytes: int
+) -> int:
     """Return a smaller split size for a function that may be slow, or a larger one for sums."""
     own = own_inputs(step)
     size_bytes = sum(file.size_bytes for file in files)
@@ -407,7 +338,7 @@ def _wide_splits(
     return wide
 
 
-def _check_sides(job: Job, sides: Iterable[Step], sources: Sequence[InputSource]) -> None:
+def _check_sides(job: PlannedJob, sides: Iterable[PlannedStep], sources: Sequence[InputSource]) -> None:
     """Refuse a new file that a task would take for one of the other table; the client has seen the others."""
     left, right = sides
     for side in (left, right):
@@ -416,7 +347,7 @@ def _check_sides(job: Job, sides: Iterable[Step], sources: Sequence[InputSource]
                 raise InputError(f"join: {file.name} has appeared while the job began; run it again")
 
 
-def sample_splits(job: Job, step: Step, sources: Sequence[InputSource]) -> LazySplits:
+def sample_splits(job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource]) -> LazySplits:
     """Return the splits among which a consecutive sample chooses. A function with state needs whole ones."""
     own = own_inputs(step)
     if own.width:  # it may follow the slots, and the sample decides the parts
@@ -425,7 +356,9 @@ def sample_splits(job: Job, step: Step, sources: Sequence[InputSource]) -> LazyS
     return lazy_splits(job, step, sources, split_bytes)
 
 
-def task_inputs(job: Job, step: Step, sources: Sequence[InputSource], split_bytes: int) -> list[Split]:
+def task_inputs(
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], split_bytes: int
+) -> list[Split]:
     """Return what each map task of a first step opens: a split, or one of the step's `slices`."""
     splits = splits_of(job, step, sources, split_bytes)
     if step.slices is None:
@@ -435,7 +368,7 @@ def task_inputs(job: Job, step: Step, sources: Sequence[InputSource], split_byte
     return sliced_splits(splits, step.slices, own_inputs(step).expected_splits)
 
 
-def _sums_columns(job: Job, step: Step, files: Sequence[InputSource]) -> bool:
+def _sums_columns(job: PlannedJob, step: PlannedStep, files: Sequence[InputSource]) -> bool:
     """Whether a step is an aggregate on columns, and nothing needs its tasks to be small."""
     # Tasks on the ring run where their block is stored.
     is_bound = (

@@ -17,9 +17,10 @@ from dataclasses import replace
 from itertools import accumulate, pairwise
 from typing import NamedTuple
 
-from mapreduce.job import Job, Step, TotalOrder, batch_kind, identity
+from mapreduce.job import TotalOrder, batch_kind, identity
 from mapreduce.packing.specs.step_inputs import has_users_reader, lazy_splits, own_inputs, sample_splits
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, SAMPLE_SPLIT_BYTES, SAMPLE_SPLITS, Split, sampled
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.sample_plan import (
     Quota,
     chosen_splits,
@@ -44,7 +45,7 @@ class Sample(NamedTuple):
     quotas: tuple[Quota, ...] = ()
 
 
-def spreads_sample(step: Step) -> bool:
+def spreads_sample(step: PlannedStep) -> bool:
     """Whether a step that sorts may be given any of its records, in any order."""
     own = own_inputs(step)
     if step.limit or own.window or own.whole_files or own.has_stateful_function or has_users_reader(step):
@@ -62,7 +63,7 @@ def spreads_sample(step: Step) -> bool:
     return not may_change_state([mapper], is_broad=True)
 
 
-def has_batch_function(step: Step) -> bool:
+def has_batch_function(step: PlannedStep) -> bool:
     """Whether a step's mapper gives the user's code several records in one call."""
     mapper = step.mapper
     if not _is_of_dataset(mapper):
@@ -71,7 +72,7 @@ def has_batch_function(step: Step) -> bool:
     return any(call.method in ("map_batches", "map_tables") and not call.is_ours for call in calls)
 
 
-def _has_calls_for_each_split(step: Step) -> bool:
+def _has_calls_for_each_split(step: PlannedStep) -> bool:
     return step.setup is not None or step.teardown is not None or has_batch_function(step)
 
 
@@ -79,7 +80,9 @@ def _is_of_dataset(mapper: object) -> bool:
     return type(mapper).__module__.startswith("mapreduce.interfaces.datasets.")
 
 
-def samples_of_parts(step: Step, pieces: Sequence[Split], partitions: int, *, spreads: bool) -> list[Sample]:
+def samples_of_parts(
+    step: PlannedStep, pieces: Sequence[Split], partitions: int, *, spreads: bool
+) -> list[Sample]:
     """Return the samples of a step that reads these pieces of earlier steps."""
     assert isinstance(step.partitioner, TotalOrder)
     if not spreads:
@@ -89,7 +92,7 @@ def samples_of_parts(step: Step, pieces: Sequence[Split], partitions: int, *, sp
 
 
 def samples_of_inputs(
-    job: Job, step: Step, sources: Sequence[InputSource], partitions: int, *, spreads: bool
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], partitions: int, *, spreads: bool
 ) -> list[Sample]:
     """Return the samples of a first step. They do not depend on the job's split size."""
     assert isinstance(step.partitioner, TotalOrder)
@@ -126,7 +129,9 @@ def _samples_of(splits: LazySplits, most: int, keys: int, consecutive: Sequence[
     return [Sample(splits[number], (quota,)) for number, quota in quotas.items()]
 
 
-def _single_files(job: Job, step: Step, sources: Sequence[InputSource], input_bytes: int) -> LazySplits:
+def _single_files(
+    job: PlannedJob, step: PlannedStep, sources: Sequence[InputSource], input_bytes: int
+) -> LazySplits:
     """Cut the input at a power of two, so that a ring stores each split on one peer. No files share one."""
     split_bytes = 1 << (input_bytes // SAMPLE_SPLITS).bit_length()
     split_bytes = min(DEFAULT_SPLIT_BYTES, max(SAMPLE_SPLIT_BYTES, split_bytes))

@@ -9,8 +9,8 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.job import Step
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, execution_order
+from mapreduce.planned import PlannedStep
 
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import JobOptions
@@ -34,7 +34,7 @@ OF_STATE = (ONE_PARTITION, ONE_REPARTITION, WHOLE_FILES)
 """With these a user says that a function needs earlier rows."""
 
 
-def asks_for_one_partition(step: Step) -> bool:
+def asks_for_one_partition(step: PlannedStep) -> bool:
     """Whether a step has `partitions=1`. A summary of all rows has it without anybody's asking."""
     if step.partitions != 1 or step.map_only:
         return False
@@ -45,14 +45,14 @@ def asks_for_one_partition(step: Step) -> bool:
     return isinstance(step.operation, Distinct | Rearrange)  # their key is the whole row
 
 
-def inherited(steps: Mapping[str, Step], after: tuple[str, ...]) -> str:
+def inherited(steps: Mapping[str, PlannedStep], after: tuple[str, ...]) -> str:
     """Return the option that keeps the tasks whole which read these steps, or ""."""
     uncut = (steps[name] for name in after if steps[name].pieces <= 1)
     options = (step.whole_maps if step.map_only else step.whole_reduces for step in uncut)
     return max(filter(None, options), key=OF_STATE.__contains__, default="")
 
 
-def with_division_options(steps: Mapping[str, Step], options: JobOptions) -> dict[str, Step]:
+def with_division_options(steps: Mapping[str, PlannedStep], options: JobOptions) -> dict[str, PlannedStep]:
     """Apply a run's `divisible`, `split_bytes` and `partitions`. An unchanged step stays the same object."""
     marked = dict(steps)
     for name in execution_order(steps):
@@ -60,7 +60,9 @@ def with_division_options(steps: Mapping[str, Step], options: JobOptions) -> dic
     return marked
 
 
-def _marked(step: Step, of_input: str, steps: Mapping[str, Step], options: JobOptions) -> Step:
+def _marked(
+    step: PlannedStep, of_input: str, steps: Mapping[str, PlannedStep], options: JobOptions
+) -> PlannedStep:
     changes: dict[str, Any] = {}
     if step.divisible is not False and options["divisible"] not in (None, step.divisible):
         changes["divisible"] = changes["is_declared_by_run"] = bool(options["divisible"])
@@ -84,7 +86,7 @@ def _marked(step: Step, of_input: str, steps: Mapping[str, Step], options: JobOp
     return replace(step, **changes) if changes else step
 
 
-def _has_chosen_one_partition(step: Step, options: JobOptions) -> bool:
+def _has_chosen_one_partition(step: PlannedStep, options: JobOptions) -> bool:
     if step.partitions is None:
         return options["partitions"] == 1 and not step.map_only
     # A dataset marks its own steps, since it also sets partitions that the user has not asked for.

@@ -43,7 +43,6 @@ from threading import local
 from typing import Any, NamedTuple
 
 from mapreduce.errors import BadValue
-from mapreduce.job import Job
 from mapreduce.packing.user_code.by_reference import packed_value
 from mapreduce.packing.user_code.state.definitions import is_imported, module_of
 from mapreduce.packing.user_code.state.module_sources import is_edited, source_of
@@ -51,6 +50,7 @@ from mapreduce.packing.user_code.state.reach import GlobalName, Reach, reach
 from mapreduce.packing.user_code.state.script_code import replaced_by_program
 from mapreduce.packing.user_code.state.shared_memory import shared_objects
 from mapreduce.packing.user_code.state.variables import differs_from_source, variables_in
+from mapreduce.planned import PlannedJob
 from mapreduce.stored_by_name import stored_by_name
 
 __all__ = ["ChangedGlobals", "Globals", "changed_globals", "sendable"]
@@ -84,7 +84,7 @@ class Globals(NamedTuple):
 
 
 def changed_globals(
-    found: Reach, *, file: str | None = None, is_new: bool = False, job: Job | None = None
+    found: Reach, *, file: str | None = None, is_new: bool = False, job: PlannedJob | None = None
 ) -> Globals:
     """Return the changed globals among what a walk has found.
 
@@ -152,7 +152,7 @@ class _Verdict(Enum):
 
 
 def _verdict(
-    found: Reach, place: GlobalName, value: object, job: Job | None, *, is_file_edited: bool
+    found: Reach, place: GlobalName, value: object, job: PlannedJob | None, *, is_file_edited: bool
 ) -> _Verdict:
     module, name = place
     differs = differs_from_source(module, name, value)
@@ -169,14 +169,14 @@ def _verdict(
     return _Verdict.COMPARE if may_differ or is_declared else _Verdict.LEAVE
 
 
-def _verdict_after_load(found: Reach, place: GlobalName, value: object, job: Job | None) -> _Verdict:
+def _verdict_after_load(found: Reach, place: GlobalName, value: object, job: PlannedJob | None) -> _Verdict:
     """Judge a variable of a job that was just loaded: its own import may have replaced a constant."""
     differs = differs_from_source(*place, value)
     is_written_by_job = job is not None and found.writes(value, place)
     return _Verdict.COMPARE if differs and not is_written_by_job else _Verdict.LEAVE
 
 
-def _may_hold_state(job: Job, place: GlobalName, value: Any) -> bool:
+def _may_hold_state(job: PlannedJob, place: GlobalName, value: Any) -> bool:
     """Whether tasks may depend on the contents of a value: it is not empty, and nothing resets it."""
     if job.fresh or (isinstance(value, Sized) and len(value) == 0):
         return False

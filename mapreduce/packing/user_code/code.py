@@ -42,7 +42,6 @@ from types import ModuleType
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Job
 from mapreduce.packing.user_code.environment import Environment, enter, variables_of
 from mapreduce.packing.user_code.held_sources import Source, serve
 from mapreduce.packing.user_code.inherited.preamble import without_setup
@@ -50,6 +49,7 @@ from mapreduce.packing.user_code.made_modules import spec_without_file
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.user_frames import near_path
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_installed, is_users_module, source_file
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.spelling import closest
@@ -418,7 +418,7 @@ def name_of(place: str) -> str:
 # -- from another process on this machine -------------------------------------------------------------
 
 
-def unpack(code: Code) -> Job:
+def unpack(code: Code) -> PlannedJob:
     """Rebuild a job in a child process.
 
     It opens a pickle: only for what this user's own process packed, or what an authorised submitter sent
@@ -440,5 +440,5 @@ def unpack(code: Code) -> Job:
             f"workers run Python at the optimization level {sys.flags.optimize}, and this program at "
             f"{_process.optimize}, which decides whether `assert` runs: set PYTHONOPTIMIZE alike for both"
         )
-    assert isinstance(job, Job)
+    assert isinstance(job, PlannedJob)
     return job

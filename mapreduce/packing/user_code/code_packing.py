@@ -13,17 +13,19 @@ from dataclasses import replace
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Job
 from mapreduce.packing.user_code import held_sources
 from mapreduce.packing.user_code.code import MAIN, Code, is_loading, job_module_name
 from mapreduce.packing.user_code.environment import of_file
 from mapreduce.packing.user_code.inherited.preamble import with_setup
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.local_files import absolute
 
 __all__ = ["pack", "refuse_while_loading", "repack"]
 
 
-def pack(job: Job, *, file: str | None = None, directory: str | None = None, records: Any = None) -> Code:
+def pack(
+    job: PlannedJob, *, file: str | None = None, directory: str | None = None, records: Any = None
+) -> Code:
     """Make of a job what a child process can `unpack`.
 
     Args:
@@ -60,14 +62,14 @@ def refuse_while_loading() -> None:
         )
 
 
-def repack(job: Job, code: Code) -> Code:
+def repack(job: PlannedJob, code: Code) -> Code:
     """Return `code` for a job that differs from the packed one in its settings only."""
     pickled, sources = _pickled(job, code.file, is_new=code.is_new)
     return replace(code, job=with_setup(pickled), sources=sources)
 
 
 def _pickled(
-    job: Job, file: str | None, *, is_new: bool, records: Any = None
+    job: PlannedJob, file: str | None, *, is_new: bool, records: Any = None
 ) -> tuple[bytes, tuple[held_sources.Source, ...]]:
     from mapreduce.packing.user_code.state.job_pickles import (
         UnpicklableVariable,

@@ -27,7 +27,7 @@ from types import FunctionType, ModuleType
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import ARROW, Job, Step, batch_kind
+from mapreduce.job import ARROW, Step, batch_kind
 from mapreduce.packing.user_code.by_reference import packed_value
 from mapreduce.packing.user_code.code import (
     Code,
@@ -41,6 +41,7 @@ from mapreduce.packing.user_code.code_packing import pack, repack
 from mapreduce.packing.user_code.environment import of_file, use_packages
 from mapreduce.packing.user_code.parameters import REQUIRED, arguments_of, typed, typed_params
 from mapreduce.packing.user_code.relative_paths import beside
+from mapreduce.planned import PlannedJob, PlannedStep, name_of_only_step
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.our_files import MAPREDUCE_FOLDER
@@ -51,10 +52,12 @@ _EXAMPLES = "mapreduce.examples"
 _EXAMPLES_DIRECTORY = os.path.join(MAPREDUCE_FOLDER, "examples")
 
 # What a module without a `Job` may define: the arguments of `Job`.
-_PLAIN_NAMES = ("mapper", "reducer", *(name for name in Job.__init__.__kwdefaults__ or () if name != "steps"))
+_OF_JOB = tuple(one.name for one in fields(PlannedJob) if one.name != "steps")
+_OF_STEP = tuple(one.name for one in fields(Step) if one.name not in ("after", "inputs", *_OF_JOB))
+_PLAIN_NAMES = (*_OF_STEP, *_OF_JOB)
 
 
-def load(argument: str, params: Mapping[str, str]) -> tuple[Job, Code, dict[str, Any]]:
+def load(argument: str, params: Mapping[str, str]) -> tuple[PlannedJob, Code, dict[str, Any]]:
     """Find and load a job.
 
     Args:
@@ -82,7 +85,7 @@ def load(argument: str, params: Mapping[str, str]) -> tuple[Job, Code, dict[str,
     return job, pack(job, file=file, directory=directory), values
 
 
-def load_own(job: Job, params: Mapping[str, str]) -> tuple[Job, Code, dict[str, Any]]:
+def load_own(job: PlannedJob, params: Mapping[str, str]) -> tuple[PlannedJob, Code, dict[str, Any]]:
     """Load the job that the running script holds, as `load` would, given the script's name.
 
     A job that the script does not hold when it is loaded as a job file (it was made under the `__main__`
@@ -125,12 +128,12 @@ def _names_under_guard(main: ModuleType) -> set[str]:
     return names
 
 
-def _has_other_globals(job: Job, loaded: Job, names: set[str]) -> bool:
+def _has_other_globals(job: PlannedJob, loaded: PlannedJob, names: set[str]) -> bool:
     """Whether the script has other values under some names than its file gives, and can send them."""
     from mapreduce.packing.user_code.state.digests import digest_of
     from mapreduce.packing.user_code.state.reach import reach
 
-    def state(one: Job) -> dict[str, str]:
+    def state(one: PlannedJob) -> dict[str, str]:
         named = [it for it in reach([one]).named if not names.isdisjoint(it.name.split("."))]
         data = (it for it in named if not (callable(it.value) or isinstance(it.value, ModuleType)))
         return {it.name: digest_of(getattr(it.value, "__dict__", it.value)) for it in data}
@@ -230,14 +233,14 @@ def _import_root(module: ModuleType) -> str:
 
 def _job_in(
     module: ModuleType, label: str, name: str | None, params: Mapping[str, str]
-) -> tuple[Job, dict[str, Any]]:
+) -> tuple[PlannedJob, dict[str, Any]]:
     members = vars(module)
-    jobs = {key: value for key, value in members.items() if isinstance(value, Job)}
+    jobs = {key: value for key, value in members.items() if isinstance(value, PlannedJob)}
     if name is not None:
         if name not in members:
             raise JobDefinitionError(f"{label} has no {name!r}{closest(name, list(jobs))}")
         return _job_of(members[name], f"{label}:{name}", params)
-    if isinstance(members.get("job"), Job | FunctionType):
+    if isinstance(members.get("job"), PlannedJob | FunctionType):
         return _job_of(members["job"], f"{label}:job", params)
     if len({id(job) for job in jobs.values()}) > 1:
         choices = " or ".join(f"{label}:{key}" for key in jobs)
@@ -256,8 +259,8 @@ def _job_in(
     )
 
 
-def _job_of(value: Any, label: str, params: Mapping[str, str]) -> tuple[Job, dict[str, Any]]:
-    if isinstance(value, Job):
+def _job_of(value: Any, label: str, params: Mapping[str, str]) -> tuple[PlannedJob, dict[str, Any]]:
+    if isinstance(value, PlannedJob):
         return value, typed_params(value, params)
     if not isinstance(value, FunctionType):
         raise JobDefinitionError(f"{label} is {type(value).__name__}, not a Job or a function that makes one")
@@ -268,13 +271,13 @@ def _job_of(value: Any, label: str, params: Mapping[str, str]) -> tuple[Job, dic
         raise JobDefinitionError(f"{label}() needs a value: --param {missing[0]}=…")
     with executing_user_code(label):
         job = value(**given)
-    if not isinstance(job, Job):
+    if not isinstance(job, PlannedJob):
         raise JobDefinitionError(f"{label}() returned {type(job).__name__}, not a Job")
     rest = {key: text for key, text in params.items() if key not in wanted}
     return job, {**given, **typed_params(job, rest, also=wanted)}
 
 
-def _plain_job(members: Mapping[str, Any], label: str) -> Job:
+def _plain_job(members: Mapping[str, Any], label: str) -> PlannedJob:
     """Make a job of a module's `mapper`, `reducer` and so on."""
     # `from ringreduce import reader` leaves a decorator under a name that a reader could have.
     arguments = {key: members[key] for key in _PLAIN_NAMES if key in members and not _is_ours(members[key])}
@@ -284,7 +287,8 @@ def _plain_job(members: Mapping[str, Any], label: str) -> Job:
         arguments.pop("fresh", None)
     if all(batch_kind(arguments.get(role, print)) != ARROW for role in ("mapper", "combiner", "reducer")):
         arguments.pop("key", None)
-    job = Job(**arguments, name=name_of(label) or None)
+    step = Step(**{key: arguments.pop(key) for key in _OF_STEP if key in arguments})
+    job = PlannedJob(steps={name_of_only_step(name_of(label)): step}, name=name_of(label), **arguments)
     return replace(
         job,
         name=name if name and isinstance(name, str) else job.name,
@@ -292,14 +296,16 @@ def _plain_job(members: Mapping[str, Any], label: str) -> Job:
     )
 
 
-def note_on(job: Job) -> str:
+def note_on(job: PlannedJob) -> str:
     """Return what a user should know of a job that no `Job` describes; "" of others."""
     (first, *more) = job.steps.values()
     module = sys.modules.get(getattr(first.mapper, "__module__", None) or "")
     if more or not first.map_only or module is None:
         return ""
     names = vars(module)
-    described = isinstance(names.get("job"), FunctionType) or any(isinstance(v, Job) for v in names.values())
+    described = isinstance(names.get("job"), FunctionType) or any(
+        isinstance(v, PlannedJob) for v in names.values()
+    )
     if described or names.get("mapper") is not first.mapper:
         return ""
     return "a map-only job, as the file defines a mapper but no reducer and no Job"
@@ -309,11 +315,11 @@ def _is_ours(value: Any) -> bool:
     return isinstance(value, FunctionType) and value.__module__ == "mapreduce.records.readers"
 
 
-def _same_job(one: Job, other: Job) -> bool:
+def _same_job(one: PlannedJob, other: PlannedJob) -> bool:
     """True when both were made by the same source; False when in doubt."""
     if list(one.steps) != list(other.steps):
         return False
-    pairs: list[tuple[Job | Step, Job | Step]] = [(one, other)]
+    pairs: list[tuple[PlannedJob | PlannedStep, PlannedJob | PlannedStep]] = [(one, other)]
     pairs += zip(one.steps.values(), other.steps.values(), strict=True)
     return all(
         _same(getattr(here, field.name), getattr(there, field.name))

@@ -14,7 +14,7 @@ from types import FunctionType
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 from mapreduce.system.annotations import (
     annotations_of,
     signature_of,
@@ -34,7 +34,7 @@ _READERS: dict[str, Any] = {
 _EXPECTED = {"bool": "yes or no", "int": "a whole number", "float": "a number"}
 
 
-def typed_params(job: Job, params: Mapping[str, str], also: Iterable[str] = ()) -> dict[str, Any]:
+def typed_params(job: PlannedJob, params: Mapping[str, str], also: Iterable[str] = ()) -> dict[str, Any]:
     """Give parameters written as text the types of the job's defaults.
 
     Args:
@@ -51,7 +51,7 @@ def typed_params(job: Job, params: Mapping[str, str], also: Iterable[str] = ()) 
     }
 
 
-def check_param_names(job: Job, names: Iterable[str], also: Iterable[str] = ()) -> None:
+def check_param_names(job: PlannedJob, names: Iterable[str], also: Iterable[str] = ()) -> None:
     """Raise `JobDefinitionError` for a parameter that the job does not declare, if it declares any."""
     declared = sorted(map(str, {*job.params, *also}))
     for name in names:

@@ -19,7 +19,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import ARROW, Job, Step, batch_kind, identity
+from mapreduce.job import ARROW, batch_kind, identity
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.none_results import check_returns, name_of
 
@@ -29,22 +30,22 @@ def is_arrow(function: Any) -> bool:
     return batch_kind(function) == ARROW
 
 
-def reads_named_columns(job: Job) -> bool:
+def reads_named_columns(job: PlannedJob) -> bool:
     """Whether a job has a ready-made step or a reader of tables; see `mapreduce.steps.input_checks`."""
     return any(step.operation or hasattr(step.reader, "columns") for step in job.steps.values())
 
 
-def writes_tables(step: Step) -> bool:
+def writes_tables(step: PlannedStep) -> bool:
     """Whether the shuffle and the output of a step hold rows with named columns, not pairs."""
     return step.uses_tables and (step.reducer in (None, identity) or is_arrow(step.reducer))
 
 
-def has_typed_rows(job: Job, step: Step) -> bool:
+def has_typed_rows(job: PlannedJob, step: PlannedStep) -> bool:
     """Whether each column of a step has one type. Python values need not, so they stay Python values."""
     return all(map(_makes_typed_rows, _origins_of_rows(job, step)))
 
 
-def _origins_of_rows(job: Job, step: Step) -> Iterator[Step]:
+def _origins_of_rows(job: PlannedJob, step: PlannedStep) -> Iterator[PlannedStep]:
     """Yield the steps whose function or reader has made a step's rows. That may be the step itself."""
     steps = job.steps_with_sides
     waiting = [step.without_sides()]
@@ -59,7 +60,7 @@ def _origins_of_rows(job: Job, step: Step) -> Iterator[Step]:
             yield current
 
 
-def _makes_typed_rows(origin: Step) -> bool:
+def _makes_typed_rows(origin: PlannedStep) -> bool:
     if origin.operation is None:  # a user's step
         return writes_tables(origin)
     if origin.mapper is not None:
@@ -69,14 +70,14 @@ def _makes_typed_rows(origin: Step) -> bool:
     return getattr(origin.reader, "has_typed_columns", False)
 
 
-def runs_on_arrow(job: Job, step: Step) -> bool:
+def runs_on_arrow(job: PlannedJob, step: PlannedStep) -> bool:
     """Whether a step's tasks use Arrow."""
     if step.operation is None:
         return step.uses_tables
     return step.operation.use_arrow and has_typed_rows(job, step)
 
 
-def check_table_results(job: Job) -> None:
+def check_table_results(job: PlannedJob) -> None:
     """Raise `JobDefinitionError` if one of a job's functions of tables can only return None."""
     for name, step in job.steps_with_sides.items():
         for function in filter(is_arrow, (step.mapper, step.combiner, step.reducer)):
@@ -85,7 +86,7 @@ def check_table_results(job: Job) -> None:
                 check_returns(call.function, call.place)
 
 
-def check_table_step(where: str, step: Step) -> None:
+def check_table_step(where: str, step: PlannedStep) -> None:
     """Check a step that uses tables. `where` names it in messages.
 
     Raises:

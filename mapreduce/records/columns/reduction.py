@@ -14,7 +14,8 @@ import pyarrow as pa
 
 from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Step, identity
+from mapreduce.job import identity
+from mapreduce.planned import PlannedStep
 from mapreduce.records.columns.arrays import Numbers, regrouped
 from mapreduce.records.columns.conversion import tables_among
 from mapreduce.records.columns.none_results import count_result, name_of
@@ -90,7 +91,7 @@ class Reduction:
 class UserReduction(Reduction):
     """Calls a step's own combiner and reducer."""
 
-    def __init__(self, step: Step, key: Names) -> None:
+    def __init__(self, step: PlannedStep, key: Names) -> None:
         super().__init__(key)
         self._step = step
 

@@ -1,8 +1,8 @@
 """Opening files behind URLs: on web servers (`mapreduce.records.inputs.web`), and on whatever fsspec knows.
 
 Planning records each file's version, and a task checks it whenever it opens the file
-(`mapreduce.records.inputs.planned`).  So a job never combines the splits of two versions.  A reply must also
-have the length of the range that was asked for.
+(`mapreduce.records.inputs.running_split`).  So a job never combines the splits of two versions.  A reply must
+also have the length of the range that was asked for.
 
 fsspec keeps one file system object per process, with its listings and connections.  Listings are dropped
 where a stale one could hide a change.
@@ -24,11 +24,11 @@ from mapreduce.plan import Split
 from mapreduce.records.inputs.compression import HEAD_BYTES, READ_BYTES, decompressed
 from mapreduce.records.inputs.input_errors import file_changed, reading
 from mapreduce.records.inputs.names import BUCKETS, codec_of, is_web, links_of, one_line, shown
-from mapreduce.records.inputs.planned import planned_split
 from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.records.inputs.read_ahead import ReadAhead
 from mapreduce.records.inputs.remote_encoded import decoded_copy, encoding_of
 from mapreduce.records.inputs.retries import is_transient, status_of, with_retries, within
+from mapreduce.records.inputs.running_split import planned_split
 from mapreduce.records.inputs.sniffing import packed_with
 from mapreduce.records.inputs.store_connection import Connection, protocols_of
 from mapreduce.records.inputs.web import CODEC_OF_ENCODING, MAX_VERSION_CHARS, WebFile, probe

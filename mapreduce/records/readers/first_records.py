@@ -11,8 +11,9 @@ from itertools import islice
 from typing import Any, AnyStr
 
 from mapreduce.errors import InputError
-from mapreduce.job import Job, batch_kind
+from mapreduce.job import batch_kind
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, DerivedBatch
 
@@ -91,7 +92,7 @@ def whole_batch(batch: Batch) -> Batch:
     return batch.source if isinstance(batch, _Beginning) else batch
 
 
-def limited(job: Job, step: str, limit: int) -> tuple[Job, FirstRecords]:
+def limited(job: PlannedJob, step: str, limit: int) -> tuple[PlannedJob, FirstRecords]:
     """Return a job of which one step reads only so many records of a split, and what counts them."""
     asked = job.steps[step]
     kind = batch_kind(asked.mapper) if asked.mapper is not None else None

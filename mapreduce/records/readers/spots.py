@@ -17,7 +17,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from mapreduce.plan import Split
-from mapreduce.records.inputs.planned import reading_split
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.readers.batches import Batch
 
 __all__ = ["Spot", "SpotReader", "joined"]

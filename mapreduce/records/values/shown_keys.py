@@ -20,7 +20,7 @@ from mapreduce.records.values.columns import short_repr
 if TYPE_CHECKING:
     from decimal import Decimal
 
-    from mapreduce.job import Step
+    from mapreduce.steps.operations import Operation
 
 __all__ = ["PAIR_KEY", "decoded", "original_keys", "shown_key", "takes_encoded_keys"]
 
@@ -36,11 +36,11 @@ def takes_encoded_keys(reducer: F) -> F:
     return reducer
 
 
-def original_keys(step: Step) -> Callable[[Any], Any] | None:
+def original_keys(operation: Operation | None, reducer: object) -> Callable[[Any], Any] | None:
     """Return what makes the user's key of one in a step's shuffle; None if they are the same."""
-    if step.operation is None:
-        return decoded if getattr(step.reducer, "takes_encoded_keys", False) is True else None
-    if step.operation.key == (PAIR_KEY,):
+    if operation is None:
+        return decoded if getattr(reducer, "takes_encoded_keys", False) is True else None
+    if operation.key == (PAIR_KEY,):
         return lambda key: decoded(_unwrapped(key))
     return _unwrapped
 

@@ -20,10 +20,11 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue
 from mapreduce.fragments import Fragment
-from mapreduce.job import MAP_SIDE, Job, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.sentinels import sentinel_reduction
 from mapreduce.plan import task_name
+from mapreduce.planned import MAP_SIDE, PlannedJob
 from mapreduce.records import compiled
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.shuffle.combiner import Combined, OnePairEach
@@ -83,7 +84,7 @@ class Attempt(AttemptDivision):
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         setup: StepSetup,
         order: Order,
         shared: SharedRuns,

@@ -14,8 +14,9 @@ from typing import NamedTuple
 
 from mapreduce.concurrency import dataset_stages
 from mapreduce.errors import JobError
-from mapreduce.job import Step, batch_kind
+from mapreduce.job import batch_kind
 from mapreduce.packing.specs.whole_tasks import OF_STATE
+from mapreduce.planned import PlannedStep
 from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.tasks.attempts.attempt_sample import AttemptSample
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
@@ -121,13 +122,13 @@ class AttemptCalls(AttemptSample, ABC):
         """Only a mapper of single records can leave one out."""
         return self._step.skip_limit > 0 and batch_kind(self._mapping_step.mapper) is None
 
-    def _calling_step(self) -> tuple[Step, str]:
+    def _calling_step(self) -> tuple[PlannedStep, str]:
         """Return the step whose mapper gets rows here, and the option that keeps the task whole."""
         step = self._planned_step
         if not isinstance(self._order, ReduceOrder):
             return self._mapping_step, self._mapping_step.whole_maps
         if step.then is None:
-            return Step(
+            return PlannedStep(
                 divisible=step.divisible, is_declared_by_run=step.is_declared_by_run
             ), step.whole_reduces
         return step.then, step.whole_reduces or step.then.whole_maps

@@ -23,8 +23,9 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.concurrency import dataset_stages
 from mapreduce.context import task as context
 from mapreduce.errors import BadKey, TooManyBadRecords
-from mapreduce.job import Job, Step, batch_kind, identity
+from mapreduce.job import batch_kind, identity
 from mapreduce.plan import Split, task_name
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.input_errors import is_before_first_record, is_failed_read
 from mapreduce.records.readers.bad_records import BadRecords
 from mapreduce.records.readers.batches import Batch, ListBatch
@@ -69,14 +70,14 @@ class AttemptInput:
     """The base of `mapreduce.tasks.attempts.attempt.Attempt`, which describes the arguments."""
 
     def __init__(
-        self, job: Job, setup: StepSetup, order: Order, tell: Callable[[TaskProgress], None]
+        self, job: PlannedJob, setup: StepSetup, order: Order, tell: Callable[[TaskProgress], None]
     ) -> None:
-        self._step: Step = job.steps[setup.step]  # This attempt runs it.
+        self._step: PlannedStep = job.steps[setup.step]  # This attempt runs it.
         self._planned_step = self._step  # subclasses replace its reader and its functions
         self._mapping_step = self._step  # or the side of a join that this task reads
         self._divider: Divider | None = None  # It tapes the calls, if the task may divide.
         self._fragment: FragmentRun | None = None  # It is None unless the attempt is a fragment.
-        context._original_key = original_keys(self._step)
+        context._original_key = original_keys(self._step.operation, self._step.reducer)
         # The mapper of a dataset needs the names of columns, which pairs do not have.
         self._read_part: Callable[[Split], Iterator[Batch]] = getattr(
             type(self._step.mapper), "part_batches", _run_batches

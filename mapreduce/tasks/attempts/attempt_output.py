@@ -16,8 +16,9 @@ from typing import Any, BinaryIO
 
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue, JobDefinitionError
-from mapreduce.job import ARROW, STORED_BYTES_COUNTER, Job, Step, batch_kind, identity
+from mapreduce.job import ARROW, batch_kind, identity
 from mapreduce.plan import wide_tasks
+from mapreduce.planned import STORED_BYTES_COUNTER, PlannedJob, PlannedStep
 from mapreduce.records.outputs.part_writing import write_encoded, write_part
 from mapreduce.records.shuffle.passing import LineLayout
 from mapreduce.records.shuffle.run_format import RunWriter
@@ -71,7 +72,7 @@ class AttemptOutput(AttemptInput):
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         setup: StepSetup,
         order: Order,
         shared: SharedRuns,
@@ -216,7 +217,7 @@ class AttemptOutput(AttemptInput):
         self._done.records_out = 0
         self._step = replace(self._step, pieces=0)
 
-    def _write_followed(self, output: Iterator[Any], then: Step, file: BinaryIO) -> None:
+    def _write_followed(self, output: Iterator[Any], then: PlannedStep, file: BinaryIO) -> None:
         """Write what the step's `then` makes of the reducer's output."""
         mapper = then.mapper
         assert mapper is not None
@@ -242,7 +243,7 @@ class AttemptOutput(AttemptInput):
             self._write_pairs(chain.from_iterable(self._followed(chunks(mapper(pairs), SLICE_VALUES))), file)
         deque(pairs, maxlen=0)  # a follower may stop early, but the reducer sees all its keys
 
-    def _write_followed_by_user(self, results: Iterator[Any], then: Step, file: BinaryIO) -> None:
+    def _write_followed_by_user(self, results: Iterator[Any], then: PlannedStep, file: BinaryIO) -> None:
         if then.operation is None:
             followed = self._followed(chunks(results, SLICE_VALUES, kept_pairs))
         else:

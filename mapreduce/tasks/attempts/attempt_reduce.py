@@ -11,7 +11,8 @@ from itertools import chain, islice, repeat, starmap
 from typing import Any
 
 from mapreduce.concurrency import limit_of_reduces
-from mapreduce.job import Job, batch_kind, identity
+from mapreduce.job import batch_kind, identity
+from mapreduce.planned import PlannedJob
 from mapreduce.records.shuffle.gathering import SortedGroups, gather
 from mapreduce.records.shuffle.large_partitions import KeyRange, key_ranges, streamed_group
 from mapreduce.records.shuffle.passing import sorted_lines, sorted_pairs
@@ -48,7 +49,7 @@ class AttemptReduce(AttemptOutput):
 
     def __init__(
         self,
-        job: Job,
+        job: PlannedJob,
         setup: StepSetup,
         order: Order,
         shared: SharedRuns,

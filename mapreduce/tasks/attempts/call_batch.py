@@ -12,8 +12,8 @@ from functools import partial
 from typing import Protocol, cast
 
 from mapreduce.context import task as context
-from mapreduce.job import Job
 from mapreduce.plan import task_name
+from mapreduce.planned import PlannedJob
 from mapreduce.records.values import class_lookup
 from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.orders import CallOrder, CallReport, StepSetup, TaskError
@@ -43,21 +43,21 @@ class CallServer(Protocol):
         """Complete the files that a task's calls have left open. Return whether the process must end."""
 
 
-def end_calls(job: Job, send: Callable[[CallReport], None]) -> None:
+def end_calls(job: PlannedJob, send: Callable[[CallReport], None]) -> None:
     """Prepare the exit of a process, if its job runs calls."""
     mapper = job.steps[job.last_step].mapper
     if getattr(mapper, "runs_calls", False):
         cast(CallServer, mapper).leave(send)
 
 
-def end_task_of_calls(job: Job, own_paths: Sequence[str]) -> bool:
+def end_task_of_calls(job: PlannedJob, own_paths: Sequence[str]) -> bool:
     """Return `CallServer.end_task` if the job runs calls, and else False."""
     mapper = job.steps[job.last_step].mapper
     return getattr(mapper, "runs_calls", False) and cast(CallServer, mapper).end_task(own_paths)
 
 
 def run_batch(
-    job: Job,
+    job: PlannedJob,
     setup: StepSetup,
     order: CallOrder,
     *,

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, repeat
 from typing import Any
 
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 from mapreduce.records.columns.plain_rows import table_row
 from mapreduce.records.columns.table import is_table
 from mapreduce.records.shuffle.map_output import MapOutput
@@ -34,7 +34,9 @@ __all__ = ["combined_states", "passed_states"]
 HELD_BYTES = 16 << 20
 
 
-def combined_states(rows: Iterator[Any], job: Job, setup: StepSetup, files: TaskFiles) -> Iterator[Pair]:
+def combined_states(
+    rows: Iterator[Any], job: PlannedJob, setup: StepSetup, files: TaskFiles
+) -> Iterator[Pair]:
     """Return the pairs of a part, given the rows for the aggregate that reads it."""
     (step,) = (step for step in job.steps.values() if setup.step in step.after)
     assert isinstance(step.operation, Aggregate)

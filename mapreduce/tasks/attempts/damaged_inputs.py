@@ -10,8 +10,8 @@ from contextlib import suppress
 
 from mapreduce.context import task as context
 from mapreduce.errors import InputError, JobError
-from mapreduce.job import Step
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.damage import DAMAGED_FILES, SKIPPED, is_damage, with_remedy
 from mapreduce.records.inputs.names import codec_of, shown
 from mapreduce.records.readers.bad_records import BadRecords
@@ -23,7 +23,7 @@ __all__ = ["damage_check", "explained"]
 SEARCHED_BYTES = 128 << 20
 
 
-def damage_check(step: Step, listed: BadRecords) -> Callable[[Split], bool]:
+def damage_check(step: PlannedStep, listed: BadRecords) -> Callable[[Split], bool]:
     """Return what tells whether an attempt skips a file. Its first split counts and names it."""
     if not step.skips_damaged_files:
         return lambda _: False

@@ -12,14 +12,14 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from weakref import WeakSet
 
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 
 __all__ = ["initialize"]
 
 _finished: WeakSet[Callable[[], object]] = WeakSet()
 
 
-def initialize(job: Job) -> None:
+def initialize(job: PlannedJob) -> None:
     """Call the initializers of a job's steps that this process has not run yet."""
     for step in job.steps.values():
         if step.initializer is not None and step.initializer not in _finished:
@@ -28,7 +28,7 @@ def initialize(job: Job) -> None:
             _finished.add(step.initializer)
 
 
-def _watching_reads(job: Job) -> AbstractContextManager[None]:
+def _watching_reads(job: PlannedJob) -> AbstractContextManager[None]:
     if not job.has_caches:
         return nullcontext()
     from mapreduce.tasks.caching.read_watch import setting_up

@@ -11,9 +11,10 @@ from dataclasses import replace
 from typing import Protocol
 
 from mapreduce.instances import InstanceCall, enter_step, is_mapper_class
-from mapreduce.job import Job, batch_kind
+from mapreduce.job import batch_kind
 from mapreduce.plan import Split
-from mapreduce.records.inputs.planned import reading_split
+from mapreduce.planned import PlannedJob
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.shuffle.run_ranges import encoding_runs
 from mapreduce.reports.traces.sampler import sampler
 from mapreduce.tasks.attempts.attempt import Attempt
@@ -50,7 +51,7 @@ __all__ = ["Recording", "run_order"]
 class Recording(Protocol):
     """Finds out what a task uses; see `mapreduce.engines.kept.recording`."""
 
-    def begin(self, job: Job, setup: StepSetup, order: Order) -> None:
+    def begin(self, job: PlannedJob, setup: StepSetup, order: Order) -> None:
         """A task is about to run."""
 
     def end(self, taped: Sequence[tuple[str, list[bytes] | None]] = ()) -> list[bytes] | None:
@@ -58,7 +59,7 @@ class Recording(Protocol):
 
 
 def run_order(
-    job: Job,
+    job: PlannedJob,
     setup: StepSetup,
     order: Order,
     *,
@@ -187,7 +188,7 @@ def _order_of_divided_task(order: MapOrder) -> MapOrder | ReduceOrder:
     )
 
 
-def _encoding(job: Job, setup: StepSetup, order: Order) -> AbstractContextManager[None]:
+def _encoding(job: PlannedJob, setup: StepSetup, order: Order) -> AbstractContextManager[None]:
     if isinstance(order, ReduceOrder):  # its runs are temporary
         return encoding_runs(compresses=False, digests=False)
     # A kept reduce task is keyed by the bytes of its runs, which must not depend on the version of zstd.
@@ -195,7 +196,7 @@ def _encoding(job: Job, setup: StepSetup, order: Order) -> AbstractContextManage
     return encoding_runs(compresses=compresses, digests=setup.digests_runs)
 
 
-def _with_instance(job: Job, name: str) -> Job:
+def _with_instance(job: PlannedJob, name: str) -> PlannedJob:
     """Return a job in which a step whose mapper is a class calls this process's instance of it."""
     step = job.steps[name]
     if not (isinstance(step.mapper, type) and is_mapper_class(step.mapper)):

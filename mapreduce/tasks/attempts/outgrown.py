@@ -11,8 +11,9 @@ Shell: warns.
 
 from __future__ import annotations
 
-from mapreduce.job import PARTITION, Step, TotalOrder, batch_kind
+from mapreduce.job import PARTITION, TotalOrder, batch_kind
 from mapreduce.plan import BYTES_PER_PARTITION, default_partitions
+from mapreduce.planned import PlannedStep
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.orders import ReduceOrder, StepSetup
 
@@ -22,7 +23,7 @@ __all__ = ["idle_slots_warning", "warn_if_outgrown"]
 OUTGROWN_BYTES = 4 * BYTES_PER_PARTITION
 
 
-def warn_if_outgrown(step: Step, setup: StepSetup, order: ReduceOrder, groups: int) -> None:
+def warn_if_outgrown(step: PlannedStep, setup: StepSetup, order: ReduceOrder, groups: int) -> None:
     """Name a number of partitions that fits the shuffle, if more of them would share this task's work.
 
     Args:
@@ -52,7 +53,7 @@ def warn_if_outgrown(step: Step, setup: StepSetup, order: ReduceOrder, groups: i
     )
 
 
-def idle_slots_warning(step: Step, setup: StepSetup, partition_bytes: int, slots: int) -> str:
+def idle_slots_warning(step: PlannedStep, setup: StepSetup, partition_bytes: int, slots: int) -> str:
     """Return a line if default partitions of this size leave most slots idle, and no task will say so."""
     if setup.may_lack_partitions or _sees_partitions(step):
         return ""
@@ -62,7 +63,7 @@ def idle_slots_warning(step: Step, setup: StepSetup, partition_bytes: int, slots
     return f"step {setup.step!r} has {setup.partitions} reduce tasks for {slots:,} cores; {_remedy(wanted)}"
 
 
-def _sees_partitions(step: Step) -> bool:
+def _sees_partitions(step: PlannedStep) -> bool:
     """Whether another number of partitions may change the answer."""
     return callable(step.partitioner) or batch_kind(step.reducer) == PARTITION
 

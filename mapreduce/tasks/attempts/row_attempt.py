@@ -14,9 +14,10 @@ from typing import Any, BinaryIO
 
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue, InputError, JobDefinitionError
-from mapreduce.job import Job, Mapper, Step, batch, batch_kind, identity
+from mapreduce.job import Mapper, batch, batch_kind, identity
 from mapreduce.packing.specs.step_inputs import is_among
 from mapreduce.plan import Split, weight_counter
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.checks import has_typed_rows, is_arrow, runs_on_arrow
 from mapreduce.records.columns.plain_rows import (
@@ -61,7 +62,7 @@ from mapreduce.tasks.orders import MapOrder
 from mapreduce.tasks.ranges.reducing import SLICE_VALUES
 
 
-def attempt_class(job: Job, name: str) -> type[Attempt]:
+def attempt_class(job: PlannedJob, name: str) -> type[Attempt]:
     """Import and return what runs a step that uses tables.
 
     Raises:
@@ -88,7 +89,7 @@ class RowAttempt(Attempt):
 
     _runs_side = False
 
-    def __init__(self, job: Job, *arguments: Any) -> None:
+    def __init__(self, job: PlannedJob, *arguments: Any) -> None:
         super().__init__(job, *arguments)
         self._scale = Scale(self._step.width) if self._step.may_merge else None
         if self._step.sides and isinstance(self._order, MapOrder):
@@ -122,7 +123,7 @@ class RowAttempt(Attempt):
             self._step = replace(self._step, reader=self._reader)
 
     def _enter_side(self, split: Split) -> None:
-        """Take the reader and the mapper of the table that a split belongs to; see `Step.sides`."""
+        """Take the reader and the mapper of the table that a split belongs to; see `PlannedStep.sides`."""
         step = self._step
         join = step.operation
         assert step.sides is not None
@@ -253,7 +254,7 @@ class RowAttempt(Attempt):
 class PlainAttempt(RowAttempt):
     """Runs a ready-made step through the shuffle of pairs."""
 
-    def __init__(self, job: Job, *arguments: Any) -> None:
+    def __init__(self, job: PlannedJob, *arguments: Any) -> None:
         from mapreduce.steps.plain import plain_form
 
         super().__init__(job, *arguments)
@@ -399,7 +400,7 @@ class _NamedBatch(ListBatch):
         self.columns = tuple(rows.columns)
 
 
-def _table_of(input_name: str, sides: Mapping[str, Step], join: Join) -> str:
+def _table_of(input_name: str, sides: Mapping[str, PlannedStep], join: Join) -> str:
     """Return the name of the left or right step, for an input of a join with `sides`."""
     left = sides.get(join.left)
     if left is not None and not left.after:

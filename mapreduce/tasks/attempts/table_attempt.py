@@ -22,8 +22,9 @@ from typing import Any, BinaryIO
 import numpy as np
 import pyarrow as pa
 
-from mapreduce.job import Job, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob
 from mapreduce.records import compiled
 from mapreduce.records.columns.arrays import Numbers, filled_up, piece_bytes, resized, taken
 from mapreduce.records.columns.blocks import read_tables, write_block
@@ -85,7 +86,7 @@ _REDUCTIONS: dict[type, Callable[[Any], Reduction]] = {
 class TableAttempt(RowAttempt):
     """An attempt whose rows are Arrow tables. It takes the arguments of `Attempt`."""
 
-    def __init__(self, job: Job, *arguments: Any) -> None:
+    def __init__(self, job: PlannedJob, *arguments: Any) -> None:
         super().__init__(job, *arguments)
         operation = self._step.operation
         memory_bytes = self._setup.memory_bytes

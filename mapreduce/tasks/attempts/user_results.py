@@ -16,7 +16,8 @@ from typing import Any
 
 from mapreduce.context import MAX_COUNTER_CHARS, MAX_COUNTERS, can_name_a_counter
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import PARTITION, Step, batch_kind
+from mapreduce.job import PARTITION, batch_kind
+from mapreduce.planned import PlannedStep
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair
 from mapreduce.system.warning_lines import warn
@@ -112,7 +113,7 @@ def one_at_a_time(groups: Iterable[tuple[Any, Iterable[Any]]]) -> Iterator[tuple
         yield key, chain.from_iterable(values_of(key, values))
 
 
-def value_order_of(step: Step) -> Callable[[Any], Any] | None:
+def value_order_of(step: PlannedStep) -> Callable[[Any], Any] | None:
     """Return the function that makes a sort key of a value, None where a step does not sort values."""
     if step.sort_values is False:
         return None

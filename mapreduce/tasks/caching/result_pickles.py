@@ -15,11 +15,13 @@ import sys
 from types import FunctionType
 from typing import Any
 
+from mapreduce.job import Step
 from mapreduce.packing.user_code import class_table
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
+from mapreduce.planned import PlannedStep
 from mapreduce.records.values.class_lookup import find
 from mapreduce.tasks.caching.stored_names import module_today
-from mapreduce.tasks.division.tape_values import ExactPickler, limited_recursion
+from mapreduce.tasks.division.tape_values import ExactPickler, _built, limited_recursion
 
 __all__ = ["ResultPickles"]
 
@@ -113,6 +115,12 @@ class _NamingUnpickler(pickle.Unpickler):
 
     def find_class(self, module_name: str, global_name: str, /) -> Any:
         try:
-            return super().find_class(module_today(module_name, global_name), global_name)
+            found = super().find_class(module_today(module_name, global_name), global_name)
         except (AttributeError, ImportError):
             return self._pickles.named(global_name)
+        return _built_with_marks if found is _built else found
+
+
+def _built_with_marks(kind: type, base: Any, content: Any) -> Any:
+    """A stored `Step` may have the fields of a `PlannedStep`."""
+    return PlannedStep() if kind is Step else _built(kind, base, content)

@@ -9,10 +9,10 @@ Readers, errors and the other public names are stored too. Enter them here when 
 
 from __future__ import annotations
 
-__all__ = ["STORED_NAMES", "module_as_stored", "module_today"]
+__all__ = ["STEP_FIELDS", "STORED_NAMES", "module_as_stored", "module_today"]
 
 STORED_NAMES = {
-    ("mapreduce.job", "Job"): "mapreduce.job",
+    ("mapreduce.job", "Job"): "mapreduce.interfaces.jobs",
     ("mapreduce.job", "Step"): "mapreduce.job",
     ("mapreduce.job", "TotalOrder"): "mapreduce.job",
     ("mapreduce.job", "identity"): "mapreduce.job",
@@ -23,6 +23,37 @@ STORED_NAMES = {
     ("mapreduce.tasks.division.tape_values", "_set_state"): "mapreduce.tasks.division.tape_values",
 }
 """It maps a stored module and a name to the module that defines the name today."""
+
+STEP_FIELDS = [
+    "mapper",
+    "reducer",
+    "combiner",
+    "partitioner",
+    "partitions",
+    "sort_values",
+    "setup",
+    "teardown",
+    "reader",
+    "on_bad_record",
+    "after",
+    "key",
+    "operation",
+    "limit",
+    "max_attempts",
+    "task_timeout_s",
+    "gives_tables",
+    "needs",
+    "backups",
+    "keep",
+    "initializer",
+    "slices",
+    "skips_damaged_files",
+    "then",
+    "sides",
+    "only_measures",
+    "may_merge",
+]
+"""A step in a function's globals counts in its version by these fields of `PlannedStep`, in this order."""
 
 _AS_STORED = {(today, name): stored for (stored, name), today in STORED_NAMES.items()}
 

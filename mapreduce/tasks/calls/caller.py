@@ -1,6 +1,6 @@
 """Serves the loops that make an attempt's calls: asks `retry_rule` for them, pauses, and tells the user.
 
-A dataset's `Chain` finds it as `task._caller`.
+A dataset's `Chain` finds it with `current_caller`.
 
 Shell: reads the clock, sleeps, writes the mark, and writes files for the stage's other attempts.
 """

@@ -24,6 +24,7 @@ from mapreduce.context import task
 from mapreduce.instances import InstanceCall, step_end
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
+from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
@@ -311,7 +312,7 @@ class InnerCall:
 
 def inner_call(call: Call, function: Callable[[Any], Any], *, is_cached: bool = False) -> InnerCall | None:
     """Return what stands for a prepared function in the running attempt, if it needs a loop of its own."""
-    caller = task._caller
+    caller = current_caller()
     if caller is None or not caller.has_inner_call(call):
         return None
     if id(call) not in caller.inner_calls:
@@ -333,7 +334,7 @@ def job_call(users: object, function: Callable[[Any], Any]) -> InnerCall | None:
     Args:
         function: It calls that function with one argument.
     """
-    caller = task._caller
+    caller = current_caller()
     if caller is None or not caller.setup.declaration or caller.setup.max_attempts < 2:
         return None
     users = users.mapper if isinstance(users, InstanceCall) else users

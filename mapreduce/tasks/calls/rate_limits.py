@@ -31,6 +31,7 @@ from xxhash import xxh64_hexdigest
 
 from mapreduce.context import task
 from mapreduce.instances import step_end
+from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.noticing.hooks import unheard
 
 if TYPE_CHECKING:
@@ -132,7 +133,8 @@ def spaced(call: Call, function: Callable[[Any], Any]) -> Callable[[Any], Any]:
     Its waits count as the function's time, so a task that waits much divides, and uses the other shares.
     """
     limiter = limiter_of(call, monotonic())
-    wait = sleep if task._caller is None else task._caller.wait
+    caller = current_caller()
+    wait = sleep if caller is None else caller.wait
 
     def limited(row: Any) -> Any:
         while wait_s := limiter.start(monotonic()):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from mapreduce.job import Step
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.division.whole_reasons import DATASETS, MRJOB, STREAMING, interface_of
 
 __all__ = ["REPARTITION", "more_map_tasks", "more_reduce_tasks"]
@@ -14,7 +14,7 @@ TIMES = 32  # as many tasks as now
 REPARTITION: Final = "put repartition(n) right before the slow function"
 
 
-def more_map_tasks(step: Step, split: Split) -> str:
+def more_map_tasks(step: PlannedStep, split: Split) -> str:
     """Return the advice for a map task with this input."""
     interface = interface_of(step.mapper)
     if interface == DATASETS:

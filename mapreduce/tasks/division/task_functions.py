@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
 from mapreduce.concurrency import dataset_stages, limit_of_maps, limit_of_reduces
 from mapreduce.instances import InstanceCall
-from mapreduce.job import Step, batch_kind, identity
+from mapreduce.job import batch_kind, identity
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.division.whole_reasons import DATASETS, Advised, interface_of, is_ours, undeclared
 
 if TYPE_CHECKING:
@@ -105,14 +106,14 @@ def _chosen(option: str) -> Advised:
     return Advised(f"{option} keeps them whole; if their function needs no earlier rows, leave that out")
 
 
-def users_mapper(step: Step) -> Step:
+def users_mapper(step: PlannedStep) -> PlannedStep:
     """Return a step as the user wrote it, if its mapper is a class."""
     if isinstance(step.mapper, InstanceCall):
         return replace(step, mapper=step.mapper.mapper, setup=step.mapper.users_setup)
     return step
 
 
-def function_of_maps(step: Step) -> TaskFunction | str:
+def function_of_maps(step: PlannedStep) -> TaskFunction | str:
     """Return what a step's map tasks may divide; else the reason, or "" if there is nothing to advise."""
     step = users_mapper(step)
     calls = calls_of(step.mapper)
@@ -129,7 +130,7 @@ def function_of_maps(step: Step) -> TaskFunction | str:
     return _unless_forbidden(step, TaskFunction(step.mapper, calls, bool(step.divisible), not is_trusted))
 
 
-def function_of_reduces(step: Step) -> TaskFunction | str:
+def function_of_reduces(step: PlannedStep) -> TaskFunction | str:
     """The same for its reduce tasks, whose function is the reducer or else the mapper of `then`."""
     reducing = calls_of(None if step.operation is not None else step.reducer)
     following = calls_of(step.then and step.then.mapper)
@@ -156,7 +157,7 @@ def function_of_reduces(step: Step) -> TaskFunction | str:
     return _unless_forbidden(step, TaskFunction(step.reducer, reducing, is_declared, not is_trusted))
 
 
-def _may_overlap(step: Step, calls: RowFunction, limit: int) -> bool:
+def _may_overlap(step: PlannedStep, calls: RowFunction, limit: int) -> bool:
     """`concurrency=` allows several calls at once, but does not say that they need no earlier rows."""
     if limit < 2 or step.setup is not None:
         return False
@@ -165,7 +166,7 @@ def _may_overlap(step: Step, calls: RowFunction, limit: int) -> bool:
     return not may_carry_state(calls.users)
 
 
-def _unless_forbidden(step: Step, function: TaskFunction) -> TaskFunction | str:
+def _unless_forbidden(step: PlannedStep, function: TaskFunction) -> TaskFunction | str:
     """Hooks that belong to one task would run in each fragment, and overwrite each other's work."""
     if step.teardown is not None:
         return Advised(f"their step has a teardown; {_AS_CLASS}")
@@ -182,7 +183,7 @@ def _asks_for_task(setup: Callable[[], Any]) -> bool:
     return not {"task_id", "input_path"}.isdisjoint(reach([setup], through_data=False).names)
 
 
-def could_cache(step: Step) -> bool:
+def could_cache(step: PlannedStep) -> bool:
     """Whether a function of a step's mapper takes `cache=`, and none has it."""
     stages = dataset_stages(step.mapper)
     # A call may stand for another verb, as for the key of a sort. Its text names the user's.

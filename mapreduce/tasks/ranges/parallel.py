@@ -26,7 +26,8 @@ from collections.abc import Callable, Iterator
 from time import monotonic, process_time
 
 from mapreduce.context import task
-from mapreduce.job import Pair, Step
+from mapreduce.job import Pair
+from mapreduce.planned import PlannedStep
 from mapreduce.records.values import class_lookup
 from mapreduce.system.machine import available_memory_bytes
 from mapreduce.tasks.fresh_globals import can_be_copied
@@ -59,7 +60,7 @@ class Parallel:
         why_alone: It says why there will be no more copies, or is "".
     """
 
-    def __init__(self, step: Step, cores: Cores, prefix: str) -> None:
+    def __init__(self, step: PlannedStep, cores: Cores, prefix: str) -> None:
         self._step = step
         self._cores = cores
         self._prefix = prefix

@@ -20,7 +20,8 @@ from collections.abc import Callable, Generator, Iterator
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
-from mapreduce.job import Pair, Step, batch_kind, identity
+from mapreduce.job import Pair, batch_kind, identity
+from mapreduce.planned import PlannedStep
 from mapreduce.records.shuffle.gathering import Lists, SortedGroups
 from mapreduce.system.core_waits import ran_and_waited_s
 
@@ -99,7 +100,7 @@ class RangeReducer:
 
     def __init__(
         self,
-        step: Step,
+        step: PlannedStep,
         *,
         reduce: Reduce,
         cores: Cores | None,

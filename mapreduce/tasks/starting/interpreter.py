@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     import socket
     from collections.abc import Iterator, Mapping
 
-    from mapreduce.job import Job
+    from mapreduce.planned import PlannedJob
 
 __all__ = [
     "PACKAGE_ROOT",
@@ -171,14 +171,14 @@ def early_child(options: Mapping[str, object]) -> Iterator[None]:
         discard_early()
 
 
-def expect_job(job: Job) -> None:
+def expect_job(job: PlannedJob) -> None:
     """Have the early child import Arrow if the job will."""
     if _early and uses_installed_arrow(job) and (early := _take_early()) is not None:
         early.tell(IMPORT_ARROW)  # no other thread's job can take it meanwhile
         _early.append(early)
 
 
-def uses_installed_arrow(job: Job) -> bool:
+def uses_installed_arrow(job: PlannedJob) -> bool:
     """Whether a job needs the Arrow and numpy that a new interpreter finds without the job's path."""
     steps = job.steps_with_sides.values()
     reads_parquet = any(getattr(step.reader, "is_columnar", False) for step in steps)

@@ -21,13 +21,13 @@ import click
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Command, interruptible, loading_a_job
 from mapreduce.interfaces.cli.job_flags import job_flags, options_from, require_inputs
-from mapreduce.job import Job
 from mapreduce.packing.specs.bounds import MAX_PARTITIONS
 from mapreduce.packing.specs.options import LOCAL_ONLY, RunOptions
 from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code import name_of
 from mapreduce.packing.user_code.environment import variables_set
 from mapreduce.packing.user_code.finding import note_on
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.system.peer_names import named
 from p2p.cli.jobs.following import ID_CHARS, INTERRUPTED, FollowOptions, follow_job
@@ -96,7 +96,7 @@ def follow_options(given: Mapping[str, Any], reads: Sequence[str]) -> FollowOpti
 
 
 def run_on_swarm(
-    job: Job,
+    job: PlannedJob,
     inputs: Sequence[str],
     options: RunOptions,
     following: FollowOptions,

@@ -23,8 +23,8 @@ from typing import Any
 from mapreduce.bitmaps import bitmap_bytes, bitmap_from, bits_of_range, is_set
 from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
-from mapreduce.job import Step
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
+from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
 from p2p.blobs import is_blob
 from p2p.blocks import RingPath
@@ -48,7 +48,7 @@ class MappedInput:
         blocks: It has a bitmap for each blob. The upload's thread reads it, so it is replaced as a whole.
     """
 
-    def __init__(self, job: str, plan: JobPlan, steps: Mapping[str, Step]) -> None:
+    def __init__(self, job: str, plan: JobPlan, steps: Mapping[str, PlannedStep]) -> None:
         self.job = job
         self.blocks: Mapping[str, int] = {}
         self._plan = plan
@@ -103,7 +103,7 @@ class MappedInput:
         return spans
 
 
-def _reach_bytes(step: Step | None) -> int | None:
+def _reach_bytes(step: PlannedStep | None) -> int | None:
     """Return how far a step's tasks read beyond their splits, or None if they may read anywhere."""
     if step is None or step.sides:
         return None

@@ -17,10 +17,10 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.fallback_counts import fallback_warnings
 from mapreduce.interfaces.sessions.job_ownership import is_owned
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import JobOptions, output_style
 from mapreduce.packing.specs.step_inputs import paths_of_steps
 from mapreduce.packing.user_code.inherited.script_setup import present_setup
+from mapreduce.planned import PlannedJob
 from mapreduce.records.columns.layouts import layout_warnings
 from mapreduce.records.inputs.damage import DAMAGED_FILES, damage_warnings
 from mapreduce.records.inputs.names import is_ring, is_url
@@ -58,7 +58,9 @@ if TYPE_CHECKING:
 __all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
 
 
-def check_destinations(job: Job, options: JobOptions, inputs: Sequence[str], client: JobClient) -> None:
+def check_destinations(
+    job: PlannedJob, options: JobOptions, inputs: Sequence[str], client: JobClient
+) -> None:
     """Raise `UsageError` now for a file or directory that could not be written after the job."""
     check_reports(options["report"], options["bad_records"], inputs)
     if is_ring(options["output"]):

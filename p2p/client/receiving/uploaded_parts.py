@@ -20,8 +20,8 @@ from msgspec import MsgspecError, msgpack
 
 from mapreduce.engines.finishing_jobs import FinishingJobs
 from mapreduce.errors import EnvironmentFailed, JobError
-from mapreduce.job import Job
 from mapreduce.packing.specs.spec import MAX_TTL_S, TaskFolder
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import one_line
 from mapreduce.records.outputs.publishing import part_name
 from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, file_digest, receipts_in
@@ -103,7 +103,7 @@ class UploadedParts:
         """Return what has peers rewrite the parts that differ in columns or types."""
         return FinishingJobs(self._run_job, {**self._handle.finishing_options, "on_message": tell})
 
-    def _run_job(self, job: Job, inputs: Sequence[str], **options: Any) -> Result:
+    def _run_job(self, job: PlannedJob, inputs: Sequence[str], **options: Any) -> Result:
         from p2p.client.swarm import Swarm  # it imports this module's users
 
         client = self._handle.client

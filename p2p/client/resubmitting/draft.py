@@ -22,10 +22,10 @@ from p2p.client.resubmitting.watched_files import WatchedFiles
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from mapreduce.job import Job
     from mapreduce.packing.specs.shipments import Shipment
     from mapreduce.packing.specs.spec import JobCode, JobPlan, PackedColumn, TaskFolder
     from mapreduce.packing.user_code.code import Code
+    from mapreduce.planned import PlannedJob
     from mapreduce.records.inputs.split_planning import InputSource
     from p2p.client.blobs.planning import Blob
     from p2p.client.blobs.releasing import MappedInput
@@ -45,7 +45,7 @@ class PackedJob(NamedTuple):
         workers: They are the values of `JobPlan.session` and `JobPlan.stays_loaded`.
     """
 
-    job: Job
+    job: PlannedJob
     code: Code
     files: Sequence[InputSource]
     stdin_path: str | None

@@ -55,8 +55,8 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from math import inf
 
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import SubmitOptions
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_ring
 from membership.view import Member, NodeId, Status
 from p2p.messages.jobs import JobView
@@ -87,7 +87,7 @@ class Loss(Enum):
         return 10 if self in (Loss.QUORUM, Loss.JOB) else 3
 
 
-def obstacle_of_job(job: Job, options: SubmitOptions, remote_inputs: Sequence[str]) -> str:
+def obstacle_of_job(job: PlannedJob, options: SubmitOptions, remote_inputs: Sequence[str]) -> str:
     """Say why a job must not be submitted again, or return "". Only peers have the `remote_inputs`."""
     if reason := why_only_once(job, options):
         return reason
@@ -96,7 +96,7 @@ def obstacle_of_job(job: Job, options: SubmitOptions, remote_inputs: Sequence[st
     return ""
 
 
-def why_only_once(job: Job, options: SubmitOptions) -> str:
+def why_only_once(job: PlannedJob, options: SubmitOptions) -> str:
     """Say why a job must not run twice, or return ""."""
     if not options["resubmit"]:
         return "it runs with --no-resubmit"

@@ -27,12 +27,12 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from mapreduce.errors import Cause, EnvironmentFailed, JobDefinitionError, UsageError
-from mapreduce.job import Job
 from mapreduce.packing.specs.bundling import bundle, root_of, with_environment, with_variables
 from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.packing.specs.shipments import Shipment, needed_by_engine
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.user_code.code import Code
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.reports.report.waits import Wait, wait_line
 from mapreduce.system.plain_text import size_text
@@ -64,7 +64,7 @@ class PackagesNotThere(UsageError):
 
 
 def shipped(
-    code: Code, job: Job, options: SubmitOptions, sources: Sequence[InputSource]
+    code: Code, job: PlannedJob, options: SubmitOptions, sources: Sequence[InputSource]
 ) -> tuple[JobCode, Shipment | None]:
     """Return a job for its spec, and all that it imports if that is to be sent."""
     if not options["send_imports"]:

@@ -32,13 +32,13 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec.structs import replace
 
 from mapreduce.errors import InputError
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import output_style
 from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
 from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
 from mapreduce.plan import DEFAULT_REPLICAS
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_on_peers, is_ring
 from mapreduce.records.inputs.split_planning import InputSource, expand
@@ -112,7 +112,7 @@ class GivenInputs:
             self.output = promised_output(client, str(options["output"]), overwrite=options["overwrite"])
 
     def expand(
-        self, job: Job, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
+        self, job: PlannedJob, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
     ) -> None:
         """Find the files that the inputs name, and print the warnings about them."""
         hidden = self._options["hidden"]
@@ -190,12 +190,14 @@ class GivenInputs:
         if files := self.items.apart(needed) if self._options["limit"] else self.items.packed(needed):
             self.bring(files)
 
-    def submitted(self, job: Job, code: JobCode, submit: Callable[[bytes], q.Submitted]) -> q.Submitted:
+    def submitted(
+        self, job: PlannedJob, code: JobCode, submit: Callable[[bytes], q.Submitted]
+    ) -> q.Submitted:
         """Submit the job, without the peers that cannot load it."""
         return submitted_to_fit_peers(partial(self._offered, job, code, submit))
 
     def _offered(
-        self, job: Job, code: JobCode, submit: Callable[[bytes], q.Submitted], unfit: Unfit
+        self, job: PlannedJob, code: JobCode, submit: Callable[[bytes], q.Submitted], unfit: Unfit
     ) -> q.Submitted:
         """Submit the job until all peers can read its inputs, adding digests or uploads as they ask."""
         needed = self.sources if self.reuse is None else self.reuse.needed(self.sources)
@@ -245,7 +247,7 @@ class GivenInputs:
                     raise
                 local.add_digests(unproven, self._tell)
 
-    def _with_caches(self, job: Job, plan: JobPlan, caches: Sequence[Cached]) -> JobPlan:
+    def _with_caches(self, job: PlannedJob, plan: JobPlan, caches: Sequence[Cached]) -> JobPlan:
         """Give a job the tables that its caches have now, of the versions that it accepts."""
         from p2p.client.caches.ring_caches import CacheClient, tables_for_job, versions_of
 
@@ -261,15 +263,15 @@ class GivenInputs:
             )
         return replace(plan, cache_versions=versions_of(caches))
 
-    def _send_first_blobs(self, job: Job) -> None:
+    def _send_first_blobs(self, job: PlannedJob) -> None:
         if self.ring is not None:  # every task needs the side files, and would wait in a slot
             self.ring.send(self._side_blobs if self._may_send_later(job) else self.ring.blobs)
 
-    def _may_send_later(self, job: Job) -> bool:
+    def _may_send_later(self, job: PlannedJob) -> bool:
         """Whether the job may begin before its inputs have arrived. The wait would use up a time limit."""
         return self._draft.is_followed and not self._draft.obstacle and job.max_runtime_s is None
 
-    def begin_upload(self, job: Job, job_id: str) -> None:
+    def begin_upload(self, job: PlannedJob, job_id: str) -> None:
         """Start to send what the accepted job still lacks."""
         draft = self._draft
         draft.blobs = self.ring.blobs if self.ring is not None else ()
@@ -302,7 +304,7 @@ class GivenInputs:
         }
         return ", ".join(f"{count} of its inputs {place}" for place, count in places.items() if count > 0)
 
-    def _spec(self, job: Job, code: JobCode) -> JobSpec:
+    def _spec(self, job: PlannedJob, code: JobCode) -> JobSpec:
         sources = self.sources if self.ring is None else self.ring.planned(self.sources)
         if self.peers is not None:
             sources = self.peers.planned(sources)
@@ -314,7 +316,9 @@ class GivenInputs:
             spec = self.peers.pinned(job, spec)
         return spec
 
-    def plan_reuse(self, job: Job, code: JobCode, inputs: Sequence[str], *, runs: bool = True) -> SwarmReuse:
+    def plan_reuse(
+        self, job: PlannedJob, code: JobCode, inputs: Sequence[str], *, runs: bool = True
+    ) -> SwarmReuse:
         """Bring the side files, and find out which tasks need not run."""
         from p2p.client.sending.reuse import SwarmReuse
 
@@ -334,7 +338,7 @@ class GivenInputs:
             self._bring_items(items)
         return self.reuse
 
-    def bring_side_files(self, job: Job) -> None:
+    def bring_side_files(self, job: PlannedJob) -> None:
         """Put the side files on the ring that do not fit into the spec."""
         from p2p.client.sending.side_inputs import may_use_blobs, side_inputs_of
 
@@ -367,7 +371,7 @@ class GivenInputs:
         self._tell(f"warning: {line}")
 
 
-def _caches_of(job: Job) -> list[Cached]:
+def _caches_of(job: PlannedJob) -> list[Cached]:
     mappers: list[Any] = [step.mapper for step in job.steps.values() if step.has_caches]
     return [cached for mapper in mappers for cached in mapper.caches]
 

@@ -38,7 +38,6 @@ from mapreduce.packing.specs.spec_building import SubmitOptions
 from mapreduce.plan import DEFAULT_REPLICAS, SAMPLE_SPLIT_BYTES, Split
 from mapreduce.records.inputs.names import codec_of, is_url, shown
 from mapreduce.records.inputs.partial_files import Piece, pieces_path
-from mapreduce.records.inputs.planned import reading_split
 from mapreduce.records.inputs.remarks import (
     Remark,
     Remarks,
@@ -48,6 +47,7 @@ from mapreduce.records.inputs.remarks import (
     is_unasked_metadata,
     refuse_half_published,
 )
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_stored
 from mapreduce.system.plain_text import size_text

@@ -51,7 +51,7 @@ import msgspec
 from msgspec.structs import replace
 
 from mapreduce.engines.kept.directory import KeptName, by_name
-from mapreduce.engines.kept.parts import Note, Part, PlannedStep, Record
+from mapreduce.engines.kept.parts import Note, Part, Record, StepReuse
 from mapreduce.engines.kept.uses import DOUBT, MAX_STAMPS, Use, pack_uses, unpack_uses
 from mapreduce.engines.protocol.record import JobRecord, JobStatus
 from mapreduce.engines.protocol.stages import is_complete
@@ -179,11 +179,11 @@ def _latest_first(rows: Iterable[IndexRow]) -> list[IndexRow]:
     return sorted(set(rows), key=lambda row: (-row.made_at_s, row.name))
 
 
-def _index_name(step: PlannedStep, job: str, stage: int) -> str:
+def _index_name(step: StepReuse, job: str, stage: int) -> str:
     return f"{INDEXES}{step.kept_as}/{step.group}/{step.name}/{job}.{stage}"
 
 
-def _with_keys(index: Index, step: PlannedStep, record: JobRecord | None) -> Index:
+def _with_keys(index: Index, step: StepReuse, record: JobRecord | None) -> Index:
     """Add the keys of what the job computes, so that only searches for these return the index."""
     key, task_keys = step.keys_for(index.read(record))
     if task_keys is None:
@@ -231,7 +231,7 @@ class SwarmStore:
         self._jobs.clear()
         self._silent.clear()
 
-    def renew(self, steps: Iterable[PlannedStep]) -> None:
+    def renew(self, steps: Iterable[StepReuse]) -> None:
         """Extend the leases of the jobs that a plan relies on."""
         jobs = set()
         for step in steps:
@@ -242,7 +242,7 @@ class SwarmStore:
             self.used |= jobs
             self.client.ask_all(jobs, keep_s=self.ttl_s)
 
-    def find(self, step: PlannedStep, wanted: Callable[[str], bool]) -> Mapping[str, Sequence[Part]]:
+    def find(self, step: StepReuse, wanted: Callable[[str], bool]) -> Mapping[str, Sequence[Part]]:
         """See `mapreduce.engines.kept.parts.Store`."""
         found: dict[str, list[Part]] = {}
         for run in self._runs(step):
@@ -255,7 +255,7 @@ class SwarmStore:
                     found.setdefault(key, []).append(part)
         return found
 
-    def notes(self, step: PlannedStep) -> Sequence[Note]:
+    def notes(self, step: StepReuse) -> Sequence[Note]:
         """See `mapreduce.engines.kept.parts.Store`."""
         notes = []
         for run in self._runs(step):
@@ -269,7 +269,7 @@ class SwarmStore:
                 notes.append(Note(run.task_keys, known, record, run.job))
         return notes
 
-    def computing(self, step: PlannedStep, brings: str) -> tuple[str, int] | None:
+    def computing(self, step: StepReuse, brings: str) -> tuple[str, int] | None:
         """Return a job, and its stage, that has yet to finish tasks which the step lacks."""
         lacking = {key for task, key in enumerate(step.task_keys or ()) if key and task not in step.parts}
         for run in self._runs(step):
@@ -297,7 +297,7 @@ class SwarmStore:
         except JobUnknown:
             return True
 
-    def last_ingredients(self, step: PlannedStep) -> Mapping[str, str] | None:
+    def last_ingredients(self, step: StepReuse) -> Mapping[str, str] | None:
         """See `mapreduce.engines.kept.parts.Store`."""
         with self.lock:
             rows = self._candidates(step).recent
@@ -333,7 +333,7 @@ class SwarmStore:
         """See `mapreduce.engines.kept.parts.Store`."""
         return _is_held(part.place)
 
-    def _runs(self, step: PlannedStep) -> Iterator[_Run]:
+    def _runs(self, step: StepReuse) -> Iterator[_Run]:
         """Yield the jobs of a step's group that may have one of its tasks, the latest first."""
         with self.lock:
             rows = self._candidates(step).matching
@@ -354,7 +354,7 @@ class SwarmStore:
                 task_keys = [f"{origin}_{task}" for task in range(tasks)]
             yield _Run(job, index, record, key, task_keys)
 
-    def _candidates(self, step: PlannedStep) -> _Candidates:
+    def _candidates(self, step: StepReuse) -> _Candidates:
         keys = [step.key] if step.task_keys is None else step.task_keys
         hashes = key_hashes(step.kept_as, step.group, filter(None, keys))
         question = FindKept(number=0, kept_as=step.kept_as, group=step.group, step=step.name, keys=hashes)
@@ -371,7 +371,7 @@ class SwarmStore:
             recent=_latest_first(answer.latest for answer in answers if answer.latest),
         )
 
-    def _list(self, step: PlannedStep) -> _Candidates:
+    def _list(self, step: StepReuse) -> _Candidates:
         if step.kept_as not in self._listings:
             files = self.client.files(f"{INDEXES}{step.kept_as}/")
             self._listings[step.kept_as] = _latest_first(
@@ -442,7 +442,7 @@ class SwarmStore:
 
     # ---- for a submission ----------------------------------------------------------------------------------
 
-    def add_index(self, step: PlannedStep, job: str, index: Index, replicas: int) -> None:
+    def add_index(self, step: StepReuse, job: str, index: Index, replicas: int) -> None:
         """Let later runs find what a job computes of a step."""
         if index.task_keys is None and not index.needs_record:
             index = _with_keys(index, step, None)
@@ -451,7 +451,7 @@ class SwarmStore:
             self.used.add(job)
             self._put_index(index, name, replicas, replaces=False)
 
-    def complete_index(self, step: PlannedStep, stage: int, record: JobRecord) -> None:
+    def complete_index(self, step: StepReuse, stage: int, record: JobRecord) -> None:
         """Add the keys that a job's final record reveals to its index, unless that has been removed."""
         with self.lock, suppress(FileUnknown):
             entry = self.client.file(_index_name(step, record.job, stage))
@@ -546,7 +546,7 @@ class SwarmStore:
         return bool(gone)
 
 
-def _may_have_tasks(index: Index, step: PlannedStep) -> bool:
+def _may_have_tasks(index: Index, step: StepReuse) -> bool:
     """Rule out a job without asking for its record."""
     if index.needs_record:
         return True

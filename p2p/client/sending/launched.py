@@ -12,11 +12,11 @@ from itertools import count
 from typing import Any
 
 from mapreduce.engines.kept.steps import KeptSteps
-from mapreduce.job import UNNAMED, Job, Keep
 from mapreduce.packing.specs.options import RunOptions
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.short_tracebacks import print_error, print_our_error
 from mapreduce.plan import LAUNCH_ACTIONS_VARIABLE, LAUNCH_KEEP, LAUNCH_VARIABLE, lineage
+from mapreduce.planned import UNNAMED, Keep, PlannedJob
 from mapreduce.system.warning_lines import KeepLine
 from p2p.client.jobs import ID_CHARS
 from p2p.client.receiving.delivery import print_message
@@ -32,7 +32,7 @@ def mark_of(launch: str) -> str:
     return f", launch {launch[:ID_CHARS]}"
 
 
-def of_launch(job: Job, options: RunOptions) -> Job:
+def of_launch(job: PlannedJob, options: RunOptions) -> PlannedJob:
     """Return a job by whose name `cancel` finds it, and give it the launch's variables."""
     launch, _, *variables = os.environ[LAUNCH_VARIABLE].split()
     inherited = {name: os.environ[name] for name in variables if name in os.environ}
@@ -42,7 +42,7 @@ def of_launch(job: Job, options: RunOptions) -> Job:
     return job if job.name == UNNAMED else replace(job, name=options["name"])
 
 
-def reusable(job: Job, options: RunOptions, peers: tuple[str, ...]) -> Job:
+def reusable(job: PlannedJob, options: RunOptions, peers: tuple[str, ...]) -> PlannedJob:
     """Return a job whose result, and what it keeps without a name, the next life can reuse."""
     launch, parent, *_ = os.environ[LAUNCH_VARIABLE].split()
     is_special = options["keep"] or options["limit"] or options["code"]

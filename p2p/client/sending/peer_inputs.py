@@ -38,10 +38,10 @@ from msgspec import structs
 
 from mapreduce.engines.ring.replicas import environment_rules
 from mapreduce.errors import InputError, UsageError
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.packing.specs.spec import MAX_TASKS, InputFile, InputSplit, JobSpec, StepPlan
 from mapreduce.plan import SAMPLE_SPLIT_BYTES
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.identities import Identified, Identity
 from mapreduce.records.inputs.names import PEERS, codec_of, shown
 from mapreduce.records.inputs.remarks import Remark, Remarks
@@ -98,7 +98,9 @@ class PeerSources:
         self._files: dict[str, _File] = {}  # by the path of its source, and by that of its head
         self._paths: dict[str, str] = {}  # on the peer, by the same keys
 
-    def expand(self, given: str, job: Job, options: SubmitOptions, remarks: Remarks) -> list[InputSource]:
+    def expand(
+        self, given: str, job: PlannedJob, options: SubmitOptions, remarks: Remarks
+    ) -> list[InputSource]:
         """Return the files that ``peers:…`` stands for; otherwise like `inputs.split_planning.expand`.
 
         Raises:
@@ -161,7 +163,7 @@ class PeerSources:
             found.append(replace(source, path=head))
         return found
 
-    def pinned(self, job: Job, spec: JobSpec) -> JobSpec:
+    def pinned(self, job: PlannedJob, spec: JobSpec) -> JobSpec:
         """Give the splits of these inputs their real paths and their peers.
 
         Raises:

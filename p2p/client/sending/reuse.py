@@ -20,7 +20,7 @@ from typing import Any, cast
 
 from msgspec.structs import replace
 
-from mapreduce.engines.kept.parts import Part, PlannedStep, digest
+from mapreduce.engines.kept.parts import Part, StepReuse, digest
 from mapreduce.engines.kept.reuse_planning import ReusePlan
 from mapreduce.engines.kept.steps import KeptJob
 from mapreduce.engines.kept.uses import plain_params
@@ -28,11 +28,11 @@ from mapreduce.engines.protocol.record import JobStatus, StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.protocol.tallies import BAD_RECORDS, summed
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import SubmitOptions, with_defaults
 from mapreduce.packing.specs.spec import InputSplit, JobSpec, KeptPart, Reuse, StepPlan
 from mapreduce.packing.specs.step_inputs import is_from_memory
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import KeepLine, ReuseLine
@@ -70,7 +70,7 @@ class SwarmReuse:
     def __init__(
         self,
         client: Client,
-        job: Job,
+        job: PlannedJob,
         inputs: Sequence[str],
         options: SubmitOptions,
         ring_identity: Callable[[str], str],
@@ -78,7 +78,7 @@ class SwarmReuse:
     ) -> None:
         self._options = with_defaults(options)
         self._tell = tell
-        self._without_keys: list[tuple[PlannedStep, int]] = []  # indexes, by step and stage
+        self._without_keys: list[tuple[StepReuse, int]] = []  # indexes, by step and stage
         code = options["code"] and options["code"].with_variables(options["env"])
         self._kept = KeptJob(job, code, inputs, self._options, ring_identity)
         session = self._kept.session
@@ -198,7 +198,7 @@ class SwarmReuse:
             regroups=bool(planned.partitions),
         )
 
-    def _computed_steps(self) -> list[PlannedStep]:
+    def _computed_steps(self) -> list[StepReuse]:
         return [step for step in self.planned.steps.values() if step.keep is not None and not step.is_whole]
 
     def _stages(self) -> dict[str, StepStages]:
@@ -241,7 +241,7 @@ class SwarmReuse:
         if named and self._kept.is_alone:
             self._trim()  # nobody may follow the job to its end
 
-    def _index(self, step: PlannedStep, stages: dict[str, StepStages], spec_digest: str) -> Index:
+    def _index(self, step: StepReuse, stages: dict[str, StepStages], spec_digest: str) -> Index:
         *before, stage = stages[step.name].stages
         reads = [
             ReadStep({task: part.digest for task, part in one.parts.items()}, *stages[one.name].stages[-1:])

@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.engines.local.warm import name_on_peers
 from mapreduce.errors import InputError, UsageError
-from mapreduce.job import Job
 from mapreduce.packing.specs.configuring import configured, for_swarm
 from mapreduce.packing.specs.options import RunOptions, output_style
 from mapreduce.packing.specs.size_limits import check_job
@@ -32,6 +31,7 @@ from mapreduce.packing.specs.spec_building import SubmitOptions
 from mapreduce.packing.specs.step_inputs import paths_of_steps
 from mapreduce.packing.user_code.code import name_of
 from mapreduce.plan import LAUNCH_STEP
+from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_on_peers, is_ring, is_shared_url
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.reports.report.waits import Wait
@@ -75,7 +75,7 @@ class SubmittedJob:
 
 def submit_job(
     client: SubmitClient,
-    job: Job,
+    job: PlannedJob,
     inputs: Sequence[str],
     options: RunOptions,
     tell: Callable[[str], Any],
@@ -176,7 +176,7 @@ def _take_from_draft(options: RunOptions, draft: Draft, packed: PackedJob) -> No
         options["name"] = "" if packed.code.file is None else name_of(packed.code.file)
 
 
-def _note_in_draft(draft: Draft, job: Job, inputs: Sequence[str], options: RunOptions) -> None:
+def _note_in_draft(draft: Draft, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> None:
     """Record whether the job may be submitted again, and the files that must not change until then."""
     draft.obstacle = obstacle_of_job(job, options, _remote_inputs(job, inputs))
     draft.notice_changed_files()
@@ -222,7 +222,7 @@ def _taking_back_on_error(client: SubmitClient, job_inputs: GivenInputs, draft: 
         raise
 
 
-def _url_output(job: Job, options: RunOptions, draft: Draft) -> UrlOutput | None:
+def _url_output(job: PlannedJob, options: RunOptions, draft: Draft) -> UrlOutput | None:
     """Give the draft a new task folder, if the job's output is at a URL that allows one."""
     output = os.fspath(options["output"] or "")
     if not (draft.writes_output and is_shared_url(output)) or LAUNCH_STEP in job.steps:
@@ -247,7 +247,7 @@ def _shipped_code(draft: Draft, packed: PackedJob, options: RunOptions, job_inpu
 
 @contextlib.contextmanager
 def _spec_sender(
-    client: SubmitClient, job: Job, job_inputs: GivenInputs, job_id: str, tell: Callable[[str], Any]
+    client: SubmitClient, job: PlannedJob, job_inputs: GivenInputs, job_id: str, tell: Callable[[str], Any]
 ) -> Iterator[Callable[[JobCode], Submitted]]:
     """Yield a function that builds the spec and sends it. Meanwhile, show the user that peers check it."""
     checking = Wait("peers check the code and its packages", is_span=True)
@@ -264,7 +264,7 @@ def _spec_sender(
 
 def _prepare_for_end(
     handle: JobHandle,
-    job: Job,
+    job: PlannedJob,
     job_inputs: GivenInputs,
     draft: Draft,
     options: RunOptions,
@@ -286,7 +286,9 @@ def _is_read_in_place(path: str | None, job_inputs: GivenInputs) -> bool:
     return job_inputs.ring is None or not job_inputs.ring.has_brought(path)
 
 
-def _allow_for_arrived_tasks(handle: JobHandle, job: Job, draft: Draft, tell: Callable[[str], Any]) -> None:
+def _allow_for_arrived_tasks(
+    handle: JobHandle, job: PlannedJob, draft: Draft, tell: Callable[[str], Any]
+) -> None:
     """Allow for the tasks that a resubmitted job leaves out, since their parts have arrived here."""
     keep = job.steps[job.last_step].keep
     if draft.arrived.tasks and keep is not None and keep.id:
@@ -304,11 +306,11 @@ def _tell_and_show(tell: Callable[[str], Any], wait: Wait, line: str) -> None:
 
 def _with_cache_versions(
     client: SubmitClient,
-    job: Job,
+    job: PlannedJob,
     options: RunOptions,
     tell: Callable[[str], Any],
     stack: contextlib.ExitStack,
-) -> Job:
+) -> PlannedJob:
     """Do for a job that is submitted what `Job.run` does before the first call."""
     from mapreduce.engines.kept.cached_runs import JobCaches, has_versions
     from p2p.client.caches.ring_caches import CacheClient, RingCaches
@@ -322,7 +324,7 @@ def _with_cache_versions(
 
 def _packed(
     client: SubmitClient,
-    job: Job,
+    job: PlannedJob,
     inputs: Sequence[str],
     options: RunOptions,
     stdin_path: str | None,
@@ -346,14 +348,14 @@ def _packed(
     return PackedJob(job, code, files, stdin_path, name_on_peers(job))
 
 
-def _remote_inputs(job: Job, inputs: Sequence[str]) -> list[str]:
+def _remote_inputs(job: PlannedJob, inputs: Sequence[str]) -> list[str]:
     """Return the inputs and side files of which this machine has no copy."""
     paths = (*inputs, *paths_of_steps(job), *job.side_files.values())
     return [path for path in paths if is_ring(path) or is_on_peers(path)]
 
 
 def planned_reuse(
-    client: SubmitClient, job: Job, code: JobCode, inputs: Sequence[str], options: SubmitOptions
+    client: SubmitClient, job: PlannedJob, code: JobCode, inputs: Sequence[str], options: SubmitOptions
 ) -> SwarmReuse:
     """Find out what a submission would reuse, and submit nothing."""
     with contextlib.ExitStack() as stack:

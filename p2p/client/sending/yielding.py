@@ -10,15 +10,15 @@ import os
 from msgspec.structs import replace
 
 from mapreduce.interfaces.sessions.job_ownership import Retention, is_owned, result_retention
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.packing.specs.spec import JobPlan
+from mapreduce.planned import PlannedJob
 from p2p.client.resubmitting.rules import why_only_once
 
 __all__ = ["may_yield", "with_retention"]
 
 
-def with_retention(plan: JobPlan, job: Job, options: SubmitOptions) -> JobPlan:
+def with_retention(plan: JobPlan, job: PlannedJob, options: SubmitOptions) -> JobPlan:
     """Return the plan with the fields that say how long its result stays."""
     awaits_reader = options["ttl_s"] is None and not plan.is_carrier
     return replace(
@@ -30,7 +30,7 @@ def with_retention(plan: JobPlan, job: Job, options: SubmitOptions) -> JobPlan:
     )
 
 
-def may_yield(job: Job, options: SubmitOptions) -> bool:
+def may_yield(job: PlannedJob, options: SubmitOptions) -> bool:
     """Return False if the user has asked for the result to stay, or if the job must not run twice."""
     # Peers keep a result until its ring output is written, and write that only once (`p2p.files.outputs`).
     if options["ttl_s"] is not None or why_only_once(job, {**options, "output": None}):

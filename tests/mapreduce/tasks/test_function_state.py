@@ -8,6 +8,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.function_state import may_have_state
 
 seen = set()
@@ -138,11 +139,11 @@ def test_a_datasets_functions(verdicts, program, options, expected):
 
 def test_what_cannot_be_read_may_have_state():
     hidden = Unreadable()
-    assert may_have_state(rr.Step(mapper=lambda row: hidden(row)), "map")  # noqa: PLW0108
+    assert may_have_state(PlannedStep(mapper=lambda row: hidden(row)), "map")  # noqa: PLW0108
 
 
 def test_a_container_that_was_empty_when_the_job_was_submitted_is_state():
-    assert may_have_state(rr.Step(mapper=has_none, empty_names=("NAMES",)), "map")
+    assert may_have_state(PlannedStep(mapper=has_none, empty_names=("NAMES",)), "map")
 
 
 class Remembering:
@@ -155,7 +156,7 @@ class Remembering:
     [(rr.reader(has_state), True), (rr.reader(has_none), False), (Remembering(), True), (rr.Text(), False)],
 )
 def test_a_users_reader_is_one_of_its_functions(reader, expected):
-    assert may_have_state(rr.Step(mapper=has_none, reader=reader), "map") == expected
+    assert may_have_state(PlannedStep(mapper=has_none, reader=reader), "map") == expected
 
 
 def test_so_is_the_reader_of_either_file_of_a_join():
@@ -165,6 +166,6 @@ def test_so_is_the_reader_of_either_file_of_a_join():
 
 @pytest.mark.parametrize("function", [has_state, has_none])
 def test_a_task_also_runs_the_functions_of_its_follower_and_its_sides(function):
-    other = rr.Step(mapper=function)
-    assert may_have_state(rr.Step(reducer=adds, then=other), "reduce") == (function is has_state)
-    assert may_have_state(rr.Step(reducer=adds, sides={"left": other}), "map") == (function is has_state)
+    other = PlannedStep(mapper=function)
+    assert may_have_state(PlannedStep(reducer=adds, then=other), "reduce") == (function is has_state)
+    assert may_have_state(PlannedStep(reducer=adds, sides={"left": other}), "map") == (function is has_state)

@@ -11,7 +11,7 @@ import pytest
 
 from mapreduce.engines.protocol.record import born
 from mapreduce.interfaces.cli.console import told_if_full
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from p2p.client.jobs import JobHandle, JobTimeout, QuorumMissing
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.results import SwarmResult

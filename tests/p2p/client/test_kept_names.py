@@ -8,7 +8,7 @@ from typing import Any, cast
 
 import pytest
 
-from mapreduce.engines.kept.parts import PlannedStep
+from mapreduce.engines.kept.parts import StepReuse
 from mapreduce.engines.protocol.record import born
 from p2p.answers.kept_index import INDEXES, Index
 from p2p.client.sending import kept
@@ -72,9 +72,7 @@ def test_another_job_under_the_id_that_an_index_names_does_not_count(
     index = Index(spec_digest="01", stage=0, task_keys=("k",), reads=(), unkept=(), ingredients={}, brings="")
     monkeypatch.setattr(peers.store, "_index", lambda _row: index)
     monkeypatch.setattr(peers, "ask_all", lambda _jobs: {"aa": KeptJobState(born("aa", spec_digest, 0.0))})
-    step = PlannedStep(
-        name="step", keep=None, kept_as="rows", group="group", task_keys=["k"], is_per_file=True
-    )
+    step = StepReuse(name="step", keep=None, kept_as="rows", group="group", task_keys=["k"], is_per_file=True)
     assert peers.store.computing(step, "") == found
     peers.contact.abandoned.add("aa")
     assert peers.store.computing(step, "") is None
@@ -89,7 +87,7 @@ def test_two_runs_of_a_shuffle_share_tasks_only_if_their_maps_are_kept(
     job = KeptJobState(cast(Any, SimpleNamespace(spec_digest="01", stages=[SimpleNamespace(tasks=2)])))
     monkeypatch.setattr(peers.store, "_index", lambda _row: index)
     monkeypatch.setattr(peers, "ask_all", lambda jobs: dict.fromkeys(jobs, job))
-    monkeypatch.setattr(PlannedStep, "keys_for", lambda _step, _digests: ("k", None))
-    step = PlannedStep(name="step", keep=None, kept_as="rows", group="group", key="k", is_pinned=is_pinned)
+    monkeypatch.setattr(StepReuse, "keys_for", lambda _step, _digests: ("k", None))
+    step = StepReuse(name="step", keep=None, kept_as="rows", group="group", key="k", is_pinned=is_pinned)
     first, second = peers.store._runs(step)
     assert len({*first.task_keys, *second.task_keys}) == (2 if is_pinned else 4)

@@ -4,7 +4,7 @@ import os
 
 import pytest
 
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.options import checked
 from mapreduce.system.warning_lines import ReuseLine
 from p2p.client.sending import launched

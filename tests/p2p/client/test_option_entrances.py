@@ -16,7 +16,7 @@ import pytest
 from mapreduce.engines.kept.steps import KeptSteps
 from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.interfaces.cli.run_command import run
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.options import LOCAL_ONLY, OPTIONS, SWARM_ONLY, RunOptions, SubmitOptions
 from mapreduce.packing.user_code.code import replace_job
 from mapreduce.packing.user_code.code_packing import pack

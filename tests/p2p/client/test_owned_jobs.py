@@ -44,7 +44,7 @@ def test_a_session_does_not_own_a_job_with_a_time_to_live(monkeypatch: pytest.Mo
     def run(_job: Job, **_options: object) -> MagicMock:
         return MagicMock(was_owned=is_owned(), report=lambda: {"counters": {}})
 
-    monkeypatch.setattr(Job, "run", run)
+    monkeypatch.setattr("mapreduce.interfaces.sessions.session.run_job", run)
     with session(inline=True) as opened:
         results: list[Any] = [opened.run(Job(identity)), opened.run(Job(identity), ttl_s=600)]
     assert [result.was_owned for result in results] == [True, False]
@@ -84,7 +84,7 @@ def test_a_received_result_is_spare_unless_the_user_chooses(
         run_to_end(handle, MagicMock(), list)
         return MagicMock(report=lambda: {"counters": {}})
 
-    monkeypatch.setattr(Job, "run", run)
+    monkeypatch.setattr("mapreduce.interfaces.sessions.session.run_job", run)
     monkeypatch.setenv("RINGREDUCE_KEEP_RESULTS", variable)
     with session(inline=True, **options) as opened:
         opened.run(Job(identity))

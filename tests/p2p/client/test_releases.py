@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mapreduce.errors import UsageError
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.spec import JobCode, JobPlan, JobSpec, StepPlan
 from mapreduce.packing.specs.spec_building import spec_of

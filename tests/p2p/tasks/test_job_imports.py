@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.user_code.code_packing import pack
 from p2p.tasks.job_imports import JobImports
 

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from multiprocessing.pool import ThreadPool
 from pathlib import Path
 
+from mapreduce.engines.running import run_job
 from mapreduce.errors import JobError
 from mapreduce.packing.user_code.finding import load
 from mapreduce.reports.report.progress import Progress
@@ -98,7 +99,7 @@ def _run_and_wipe(run: Run, cluster: Cluster, swarm: Swarm, project: Path) -> No
     def answer() -> dict[object, object]:
         numbers = str(project / "numbers")
         return dict(
-            job.run(numbers, on=swarm, code=code, split_bytes=LINE_BYTES, partitions=4, on_progress=note)
+            run_job(job, numbers, on=swarm, code=code, split_bytes=LINE_BYTES, partitions=4, on_progress=note)
         )
 
     with ThreadPool(1) as pool:  # unlike an executor, it does not wait for a run that never answers

@@ -9,6 +9,7 @@ import time
 from pathlib import Path
 from statistics import median
 
+from mapreduce.engines.running import run_job
 from mapreduce.packing.user_code import finding
 from tools.checks.engines.clusters import CLUSTERS, WORKERS
 from tools.checks.engines.samples import sample_input
@@ -23,7 +24,7 @@ def wall_s(example: str, inputs: list[str], on: object) -> float:
     job, code, params = finding.load(example, {})
     with tempfile.TemporaryDirectory() as output:
         started = time.monotonic()
-        job.run(inputs, code=code, params=params, output=output, workers=WORKERS, on=on, history=False)
+        run_job(job, inputs, code=code, params=params, output=output, workers=WORKERS, on=on, history=False)
         return time.monotonic() - started
 
 

@@ -34,7 +34,7 @@ from unittest import mock
 import ringreduce as rr
 
 from mapreduce.engines.kept.directory import KeptDirectory
-from mapreduce.engines.kept.parts import PlannedStep
+from mapreduce.engines.kept.parts import StepReuse
 from mapreduce.packing.user_code.code import load_file, replace_job
 from mapreduce.tasks.child_pool import ChildPool
 from mapreduce.tasks.inline import InlineExecutor
@@ -318,19 +318,19 @@ def stored_again(damaged: set[tuple[str, str]]) -> Iterator[tuple[set[str], set[
     others: set[str] = set()
     add, add_note = KeptDirectory.add, KeptDirectory.add_note
 
-    def repairs(step: PlannedStep, key: str) -> bool:
+    def repairs(step: StepReuse, key: str) -> bool:
         if is_damaged := (step.group, key) in damaged:
             damaged.remove((step.group, key))
             repairing.add(step.name)
         return is_damaged
 
-    def adding(store: Any, step: PlannedStep | None, task: int, part: Any, **more: Any) -> Any:
+    def adding(store: Any, step: StepReuse | None, task: int, part: Any, **more: Any) -> Any:
         # Without its note, the counters of a step are known only by running it.
         if step and not repairs(step, step.task_key(task)) and (step.group, step.key) not in damaged:
             others.add(step.name)
         return add(store, step, task, part, **more)
 
-    def adding_note(store: Any, step: PlannedStep, note: Any) -> None:
+    def adding_note(store: Any, step: StepReuse, note: Any) -> None:
         repairs(step, step.key)
         add_note(store, step, note)
 

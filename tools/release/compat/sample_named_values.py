@@ -149,8 +149,8 @@ def shown(value: Any) -> Any:
         return [type(value).__name__, *map(shown, value)]
     if isinstance(value, rr.Job):
         return ["Job", shown(list(value.steps.values()))]
-    if hasattr(value, "mapper"):
-        return [type(value).__name__, *map(shown, (value.mapper, value.reducer, value.partitioner))]
+    if isinstance(value, rr.Step):
+        return ["Step", *map(shown, (value.mapper, value.reducer, value.partitioner))]
     if isinstance(value, rr.Csv):
         return ["Csv", value.delimiter, value.header]
     if isinstance(value, str | int | Exception | Place | Size | Label):

@@ -22,6 +22,7 @@ from mapreduce import Job, Step, TotalOrder, identity, task
 from mapreduce.engines.local.run import run
 from mapreduce.packing.specs.spec import JobCode, JobSpec
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.split_planning import expand
 from tools.simulation.chance import child_random
 
@@ -157,7 +158,10 @@ _JOBS: dict[str, tuple[Job, int]] = {
 }
 NAMES = tuple(_JOBS)
 # No seed draws this one. Its shuffle is light, so one task reduces all partitions.
-_JOBS["merged"] = (Job(steps={"index": Step(mapper=words_with_place, reducer=in_order, may_merge=True)}), 4)
+_JOBS["merged"] = (
+    Job(steps={"index": PlannedStep(mapper=words_with_place, reducer=in_order, may_merge=True)}),
+    4,
+)
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,7 @@ from typing import Any
 
 from msgspec import Struct, msgpack
 
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs import configuring
 from mapreduce.packing.user_code.code import Code
 from membership.consensus import effects as reg

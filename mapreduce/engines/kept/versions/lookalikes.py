@@ -16,8 +16,8 @@ import re
 from collections.abc import Callable, Sequence
 
 from mapreduce.engines.kept.versions import Version
-from mapreduce.job import Job
 from mapreduce.packing.user_code.state.reach import reach
+from mapreduce.planned import PlannedJob
 from mapreduce.tasks.caching.result_entries import Stored
 
 __all__ = ["or_lookalike"]
@@ -26,7 +26,7 @@ _SPECIAL_METHOD = re.compile(r"`\w+\.__\w+__`")
 
 
 def or_lookalike(
-    today: Version, stored: Sequence[Stored], job: Job, version_with: Callable[[set[str]], Version]
+    today: Version, stored: Sequence[Stored], job: PlannedJob, version_with: Callable[[set[str]], Version]
 ) -> Version:
     """Return today's version if it has results or no lookalike; else the lookalike with the most results.
 

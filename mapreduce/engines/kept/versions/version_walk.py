@@ -28,6 +28,7 @@ from mapreduce.engines.kept.versions.installed_values import is_handle, lasting_
 from mapreduce.engines.kept.versions.scratch_variables import Scratch
 from mapreduce.engines.kept.versions.syntax_trees import Function, function_text, tree_of
 from mapreduce.instances import Constructor
+from mapreduce.job import Step
 from mapreduce.packing.user_code.blanks import ABSENT, Blank
 from mapreduce.packing.user_code.code import job_module_name
 from mapreduce.packing.user_code.state.bytecode import Path, Uses, uses_of
@@ -37,7 +38,9 @@ from mapreduce.packing.user_code.state.digests import Digests
 from mapreduce.packing.user_code.state.module_sources import is_edited
 from mapreduce.packing.user_code.state.reach import Walk, may_read_descriptions
 from mapreduce.packing.user_code.whose_code import names_of
+from mapreduce.planned import PlannedStep, planned_step
 from mapreduce.system.annotations import annotations_of
+from mapreduce.tasks.caching.stored_names import STEP_FIELDS
 
 __all__ = ["VersionWalk"]
 
@@ -251,6 +254,9 @@ class VersionWalk(Digests):
             self.follow(self._scratch.first_attributes(vars(value), vars(value)))
         elif is_handle(kind):
             self.put("handle", module_of(kind).partition(".")[0], kind.__name__)
+        elif kind in (Step, PlannedStep):
+            step = planned_step(value)
+            self._all("Step", [Step, *(getattr(step, name) for name in STEP_FIELDS)])
         elif kind is Constructor:
             self.follow(partial(value.func, *value.args, **value.keywords))
         elif kind is _lru_cache_wrapper:

@@ -23,8 +23,8 @@ from mapreduce.interfaces.datasets.api.node_building import (
 from mapreduce.interfaces.datasets.api.other_keywords import with_hints_in_methods
 from mapreduce.interfaces.datasets.api.output_methods import OutputMethods
 from mapreduce.interfaces.datasets.columns import known
+from mapreduce.interfaces.jobs import Job
 from mapreduce.interfaces.sessions.session import current_session
-from mapreduce.job import Job
 from mapreduce.records.columns import require_arrow
 
 __all__ = ["ActionMethods"]
@@ -53,10 +53,12 @@ class ActionMethods(OutputMethods, Generic[T_co]):
         {'to': 2, 'not': 3}
         """
         from mapreduce.interfaces.datasets.compiling.compiler import Compiler
+        from mapreduce.interfaces.jobs import Job
 
         compiler = Compiler()
         compiler.written(compiler.flows([self._node])[0], "text")
-        return compiler.job()
+        planned = compiler.job()
+        return Job(steps=planned.steps, side_files=planned.side_files)
 
     def explain(self, *, disk: bool = False) -> str:
         """Describe the steps, their tasks, what will be reused, and the known columns. This runs no job.

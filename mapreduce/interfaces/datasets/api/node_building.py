@@ -21,8 +21,9 @@ from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage
 from mapreduce.interfaces.datasets.functions import Call, Definition, accepts, caller
 from mapreduce.interfaces.datasets.logical.nodes import Form, Grouped, Joined, Mapped, Node
 from mapreduce.interfaces.datasets.table_layouts import check_kept_rows
-from mapreduce.job import ARROW, STEP_NAME, Step, batch_kind
+from mapreduce.job import ARROW, STEP_NAME, batch_kind
 from mapreduce.job_checks import check_step
+from mapreduce.planned import PlannedStep
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.plain_rows import names_of
 from mapreduce.records.values.columns import short_repr
@@ -119,7 +120,7 @@ def _settings(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
     for name in ("threads", "per_minute", "fallback"):
         settings.pop(name, None)
     if settings:
-        check_step(method, Step(mapper=RecordChain(Chain()), **settings))
+        check_step(method, PlannedStep(mapper=RecordChain(Chain()), **settings))
     # These go with the function, and end no step.
     settings.pop("divisible", None)
     settings.pop("concurrency", None)
@@ -239,7 +240,7 @@ def grouped(
     """See `Dataset.group`."""
     if not callable(reducer) or ARROW in (batch_kind(reducer), combiner and batch_kind(combiner)):
         raise JobDefinitionError(f"group({short_repr(reducer)}): expected a function of (key, values)")
-    step = Step(reducer=reducer, combiner=combiner, sort_values=sort_values, partitions=partitions)
+    step = PlannedStep(reducer=reducer, combiner=combiner, sort_values=sort_values, partitions=partitions)
     check_step("group", step)
     place = f"group() at {caller()}"
     definitions = tuple(Definition(function, place) for function in (reducer, combiner, sort_values))
@@ -250,7 +251,9 @@ def grouped_tables(parent: Node, f: Function, by: Columns, partitions: int | Non
     """See `Dataset.group_tables`."""
     require_arrow("group_tables")
     call = Call.of("group_tables", f, unpacks=False)
-    step = Step(reducer=verb_functions.TableReducer(call), key=names_of("by", by), partitions=partitions)
+    step = PlannedStep(
+        reducer=verb_functions.TableReducer(call), key=names_of("by", by), partitions=partitions
+    )
     check_step("group_tables", step)
     node = Grouped(parents=(parent,), step=step, form=Form.TABLES, label="group_tables")
     node.definitions = (Definition(f, call.place),)

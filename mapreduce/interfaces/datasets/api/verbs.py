@@ -45,8 +45,9 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.interfaces.datasets.sources.source_nodes import items_node
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Step, TotalOrder, identity
+from mapreduce.job import TotalOrder, identity
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
+from mapreduce.planned import PlannedStep
 from mapreduce.records.columns.plain_rows import Names, names_of
 from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.values.columns import short_repr
@@ -85,7 +86,7 @@ def _users(parent: Node, method: str, function: Callable[..., Any], given: Call)
 
 
 def _shuffled(parent: Node, label: str, **settings: Any) -> Grouped:
-    return Grouped(parents=(parent,), step=Step(**settings), form=Form.ROWS, label=label)
+    return Grouped(parents=(parent,), step=PlannedStep(**settings), form=Form.ROWS, label=label)
 
 
 def key_names(method: str, key: Key) -> Names:

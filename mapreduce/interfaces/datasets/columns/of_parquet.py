@@ -38,14 +38,14 @@ from mapreduce.interfaces.datasets.sources.sample_positions import (
     needs_peers,
 )
 from mapreduce.interfaces.datasets.verb_functions import with_path
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.inputs.names import is_remote, is_ring
-from mapreduce.records.inputs.planned import reading_split
 from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.readers.folders import folder_columns, folder_values
@@ -142,7 +142,7 @@ def layouts_on_peers(
     if not needs_guesses and _is_one_ring_file(session, paths):
         return {}
     together = FOOTERS_PER_TASK if is_small and all(map(is_ring, on_peers)) else 0
-    step = Step(
+    step = PlannedStep(
         mapper=Chain((Stage(Call("map", with_path, label="columns", is_ours=True)),), limit=1),
         reader=LayoutReader(folder_types=reader.folder_types),
         inputs=OwnInputs(
@@ -150,7 +150,7 @@ def layouts_on_peers(
         ),
     )
     try:
-        result = session.run(Job(steps={"columns": step}), on_bad_record="fail")
+        result = session.run(PlannedJob(steps={"columns": step}), on_bad_record="fail")
     except InputError:  # the action reports it, unless it stops early
         return {}
     with result:

@@ -17,8 +17,8 @@ A filter of tables keeps them. If a function of rows follows, the filter joins t
 since the rows become Python values anyway.
 
 A step that would only format, count or pick the fields of a shuffle's rows *follows* it instead: the reduce
-tasks run it (`Step.then`). That needs one task for each part, so it is done only where an output has these
-parts anyway, or where the client reads the rows. Only `rules` let a function of the user's follow.
+tasks run it (`PlannedStep.then`). That needs one task for each part, so it is done only where an output has
+these parts anyway, or where the client reads the rows. Only `rules` let a function of the user's follow.
 
 Nothing is reordered or left out, so the steps follow from the graph alone.
 

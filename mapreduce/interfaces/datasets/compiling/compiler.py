@@ -44,9 +44,10 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 from mapreduce.interfaces.datasets.named_columns import Narrowed
 from mapreduce.interfaces.datasets.slicing.cutting import first_inputs
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Step, TotalOrder
-from mapreduce.packing.specs.step_inputs import Window
+from mapreduce.job import TotalOrder
+from mapreduce.own_inputs import Window
 from mapreduce.packing.specs.whole_tasks import inherited
+from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.inputs.local_files import absolute
@@ -78,7 +79,7 @@ class Compiler(LastSteps):
 
     def __init__(
         self,
-        kept_step: Callable[[Kept], Step | None] = lambda _: None,
+        kept_step: Callable[[Kept], PlannedStep | None] = lambda _: None,
         broadcast: Mapping[Node, RightTable] | None = None,
         window: Window | None = None,
         *,
@@ -93,7 +94,7 @@ class Compiler(LastSteps):
         self._kept_step = kept_step
         self._broadcast = broadcast or {}
         self.new_keeps: list[Kept] = []
-        self._earlier: dict[Node, Step | None] = {}
+        self._earlier: dict[Node, PlannedStep | None] = {}
         self._expected: Mapping[Node, tuple[str, ...]] = {}
 
     def nodes(self, ends: Sequence[Node]) -> list[Node]:
@@ -236,7 +237,7 @@ class Compiler(LastSteps):
         # A sort runs its mapper on a sample first, which would leave state behind, or pay for rows twice.
         is_sampled = isinstance(step.partitioner, TotalOrder)
         is_costly = flow.has_cache or flow.has_fallback
-        if is_sampled and (is_costly or verdict_of(Step(mapper=Chain(flow.stages))).changes_state):
+        if is_sampled and (is_costly or verdict_of(PlannedStep(mapper=Chain(flow.stages))).changes_state):
             flow = self.closed(flow)
         if any(stage.call.shares for stage in flow.stages):  # only a step without a shuffle can be dealt
             flow = self.closed(flow)

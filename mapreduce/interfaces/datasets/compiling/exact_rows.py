@@ -1,4 +1,4 @@
-"""Tells each step whether code that may look a column up gets its rows later; see `Step.exact_rows`.
+"""Tells each step whether code that may look a column up gets its rows later; see `PlannedStep.exact_rows`.
 
 Shell: looks at the mappers of datasets.
 """
@@ -10,12 +10,12 @@ from dataclasses import replace
 
 from mapreduce.concurrency import dataset_stages
 from mapreduce.interfaces.datasets.verb_functions import counted, first_pair
-from mapreduce.job import Step
+from mapreduce.planned import PlannedStep
 
 __all__ = ["with_exact_rows"]
 
 
-def with_exact_rows(steps: Mapping[str, Step], feeds_job: bool) -> dict[str, Step]:
+def with_exact_rows(steps: Mapping[str, PlannedStep], feeds_job: bool) -> dict[str, PlannedStep]:
     """Return the steps of a dataset. With `feeds_job`, another job gets the rows of the last."""
     passed_on = _passed_on(steps, feeds_job)
     return {
@@ -23,7 +23,7 @@ def with_exact_rows(steps: Mapping[str, Step], feeds_job: bool) -> dict[str, Ste
     }
 
 
-def _passed_on(steps: Mapping[str, Step], feeds_job: bool) -> set[str]:
+def _passed_on(steps: Mapping[str, PlannedStep], feeds_job: bool) -> set[str]:
     wanted = set(list(steps)[-1:] if feeds_job else ())
     found = set()
     for name, step in reversed(list(steps.items())):
@@ -37,5 +37,5 @@ def _passed_on(steps: Mapping[str, Step], feeds_job: bool) -> set[str]:
     return found
 
 
-def _looks(step: Step) -> bool:
+def _looks(step: PlannedStep) -> bool:
     return any(stage.call.function is not counted for stage in dataset_stages(step.mapper))

@@ -18,13 +18,13 @@ from typing import Any
 from mapreduce.interfaces.datasets.chains import Stage
 from mapreduce.interfaces.datasets.logical.nodes import Read
 from mapreduce.interfaces.datasets.verb_functions import counted_table
-from mapreduce.job import Step
+from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
 
 __all__ = ["first_reader"]
 
 
-def first_reader(step: Step, read: Read, stages: Sequence[Stage]) -> Any:
+def first_reader(step: PlannedStep, read: Read, stages: Sequence[Stage]) -> Any:
     """Return the reader for a step that applies these stages to the rows of `read`."""
     reader = step.reader or read.reader
     if reader is not None and read.inputs.items is None:  # asking for a reader's class would import it
@@ -39,7 +39,7 @@ def first_reader(step: Step, read: Read, stages: Sequence[Stage]) -> Any:
     return reader
 
 
-def _with_all_columns(reader: Any, step: Step, read: Read) -> Any:
+def _with_all_columns(reader: Any, step: PlannedStep, read: Read) -> Any:
     if type(reader) is readers.Parquet:
         from mapreduce.interfaces.datasets.columns.of_parquet import with_optional_columns
 
@@ -52,13 +52,13 @@ def _with_all_columns(reader: Any, step: Step, read: Read) -> Any:
     return reader
 
 
-def _may_write_empty_tables(step: Step) -> bool:
+def _may_write_empty_tables(step: PlannedStep) -> bool:
     """Whether a table without rows can become a part. Then a file that `where=` rules out still shows."""
     is_count = any(stage.call.function is counted_table for stage in getattr(step.mapper, "stages", ()))
     return step.map_only and step.uses_tables and not is_count
 
 
-def _fills_folder_columns(step: Step, read: Read, stages: Sequence[Stage]) -> bool:
+def _fills_folder_columns(step: PlannedStep, read: Read, stages: Sequence[Stage]) -> bool:
     """A ready-made step does that itself, and any other by one of the read's `folder_stages`."""
     if step.operation is not None and step.mapper is None:
         return True

@@ -23,7 +23,7 @@ from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import (
     Form,
 )
-from mapreduce.job import Keep, Step
+from mapreduce.planned import Keep, PlannedStep
 
 __all__ = ["FlowClosing"]
 
@@ -97,9 +97,9 @@ class FlowClosing(StepTable):
 
     def _copied(self, flow: Flow) -> Flow:
         if flow.has_tables:
-            return self._add("map", flow, Step(mapper=TableChain(flow.stages)), Form.TABLES)
+            return self._add("map", flow, PlannedStep(mapper=TableChain(flow.stages)), Form.TABLES)
         if flow.after and not flow.stages and flow.form is Form.PAIRS:
-            return self._add("map", flow, Step(mapper=Chain(gives="as is")), Form.PAIRS)
+            return self._add("map", flow, PlannedStep(mapper=Chain(gives="as is")), Form.PAIRS)
         is_located = flow.form is Form.LOCATED and not chain_of_flow(flow, "rows").has_batches
         has_paths = is_located or (flow.read is not None and flow.read.inputs.items is None)
         return self._mapped(flow, "located" if has_paths and self._asking else "rows")
@@ -107,5 +107,7 @@ class FlowClosing(StepTable):
     def _mapped(self, flow: Flow, gives: Gives, limit: int | None = None) -> Flow:
         flow = self._with_rows(flow)
         form = {"tables": Form.TABLES, "located": Form.LOCATED}.get(gives, Form.ROWS)
-        step = Step(mapper=replace(chain_of_flow(flow, gives), limit=limit), gives_tables=form is Form.TABLES)
+        step = PlannedStep(
+            mapper=replace(chain_of_flow(flow, gives), limit=limit), gives_tables=form is Form.TABLES
+        )
         return self._add("map", flow, step, form)

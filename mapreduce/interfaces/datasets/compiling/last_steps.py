@@ -20,8 +20,8 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     Form,
 )
 from mapreduce.interfaces.datasets.verb_functions import counted
-from mapreduce.job import Step
 from mapreduce.job_checks import check_step
+from mapreduce.planned import PlannedStep
 from mapreduce.records.outputs.styles import PARQUET, Style, style_of
 
 __all__ = ["LastSteps"]
@@ -45,7 +45,7 @@ class LastSteps(FlowClosing):
         if not flow.stages or not self._can_follow(flow):
             return self.closed(flow)
         if flow.takes_tables:
-            return self._following(flow, Step(mapper=TableChain(flow.stages)), Form.TABLES)
+            return self._following(flow, PlannedStep(mapper=TableChain(flow.stages)), Form.TABLES)
         return self._ended(flow, "rows")
 
     def first_rows(self, flow: Flow, limit: int) -> Flow:
@@ -76,7 +76,7 @@ class LastSteps(FlowClosing):
             guessed = guessed_in(flow.end)
             flow = self._untyped(flow, guessed, for_parquet=True)
             if guessed and self._can_follow(flow):  # a step of its own would change the number of parts
-                flow = self._following(flow, Step(mapper=TableChain(flow.stages)), Form.TABLES)
+                flow = self._following(flow, PlannedStep(mapper=TableChain(flow.stages)), Form.TABLES)
         if style.in_folders:
             gives = _FOLDER_FORMS.get(style.format, "keyed")
             return self.own_step(flow) if flow.has_tables else self._as_parts(flow, gives), out_format
@@ -104,7 +104,9 @@ class LastSteps(FlowClosing):
         flow = self._with_rows(flow)
         if not self._can_follow(flow):
             return self._mapped(flow, gives, limit)
-        step = Step(mapper=replace(chain_of_flow(flow, gives), limit=limit), gives_tables=gives == "tables")
+        step = PlannedStep(
+            mapper=replace(chain_of_flow(flow, gives), limit=limit), gives_tables=gives == "tables"
+        )
         return self._following(flow, step, Form.TABLES if step.gives_tables else Form.ROWS)
 
     def _can_follow(self, flow: Flow) -> bool:
@@ -114,7 +116,7 @@ class LastSteps(FlowClosing):
         has_its_tables = flow.form is Form.TABLES or not flow.takes_tables
         return has_its_tables and all(map(_is_quick, flow.stages))
 
-    def _following(self, flow: Flow, step: Step, form: Form) -> Flow:
+    def _following(self, flow: Flow, step: PlannedStep, form: Form) -> Flow:
         (name,) = flow.after
         check_step(name, step)
         self._change(flow, then=step, pieces=0)

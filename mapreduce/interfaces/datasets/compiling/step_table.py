@@ -27,8 +27,9 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 from mapreduce.interfaces.datasets.slicing.cutting import with_whole_files
 from mapreduce.interfaces.datasets.slicing.state_warnings import with_state_warnings
 from mapreduce.interfaces.datasets.verb_functions import JoinSide
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, OwnInputs, Window
+from mapreduce.own_inputs import OwnInputs, Window
+from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["StepTable"]
 
@@ -43,7 +44,7 @@ class StepTable:
         self._asking: set[Node] = set()  # nodes, not yet compiled, that read `task.input_path`
         self._may_be_cut: set[str] = set()
         self._window = window
-        self.steps: dict[str, Step] = {}
+        self.steps: dict[str, PlannedStep] = {}
         self.descriptions: dict[str, str] = {}
         self._side_files: dict[str, str] = {}
         self._fixed: set[str] = set()  # steps that are kept, or that several nodes read
@@ -52,14 +53,14 @@ class StepTable:
         self._with_folders: dict[Read, set[Node]] = {}
         self._file_batches = FileBatches([])
 
-    def job(self, side_files: Mapping[str, str] | None = None, *, feeds_job: bool = False) -> Job:
+    def job(self, side_files: Mapping[str, str] | None = None, *, feeds_job: bool = False) -> PlannedJob:
         """Return the job of all steps so far, with the user's side files. Another job may get its rows."""
         steps = with_whole_files({name: with_declarations(step) for name, step in self.steps.items()})
         steps = with_state_warnings(steps, self._of_earlier_jobs, is_divisible=self._is_divisible)
         steps = with_exact_rows(steps, feeds_job)
-        return Job(steps=steps, side_files={**(side_files or {}), **self._side_files})
+        return PlannedJob(steps=steps, side_files={**(side_files or {}), **self._side_files})
 
-    def _add(self, kind: str, flow: Flow, step: Step, form: Form, *does: str) -> Flow:
+    def _add(self, kind: str, flow: Flow, step: PlannedStep, form: Form, *does: str) -> Flow:
         """Add a step that reads a flow's input. Its mapper has the flow's functions."""
         name = self._free_name(_name_of_map(flow) if kind == "map" else kind)
         is_slow = any(not stage.call.is_ours or stage.call.method == "join" for stage in flow.stages)

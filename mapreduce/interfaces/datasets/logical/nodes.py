@@ -17,14 +17,14 @@ from types import CodeType
 from typing import TYPE_CHECKING, Any
 from weakref import ref
 
-from mapreduce.job import Job, Keep, Step
+from mapreduce.planned import Keep, PlannedJob, PlannedStep
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.chains import Stage
     from mapreduce.interfaces.datasets.columns.known import Columns
     from mapreduce.interfaces.datasets.functions import Call, Definition
     from mapreduce.interfaces.sessions.session import Session
-    from mapreduce.packing.specs.step_inputs import OwnInputs
+    from mapreduce.own_inputs import OwnInputs
     from mapreduce.records.columns.plain_rows import Names
     from mapreduce.records.readers.inference import NumbersInText
 
@@ -177,7 +177,7 @@ class Grouped(Node):
         spreads: Its output may be divided among many tasks, although the step has a set number of partitions.
     """
 
-    step: Step
+    step: PlannedStep
     form: Form = Form.PAIRS
     label: str = "group"
     spreads: bool = False
@@ -235,7 +235,7 @@ class Summary(Node):
     Its rows have at least `min_columns`.
     """
 
-    make: Callable[..., Job]
+    make: Callable[..., PlannedJob]
     reads_summaries: bool = False
     min_columns: int = 1
 

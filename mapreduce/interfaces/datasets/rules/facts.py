@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from mapreduce.errors import JobError
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import LAUNCH_VARIABLE
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import InputSource
 
 if TYPE_CHECKING:
@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 __all__ = ["Facts", "Measure", "Weigh"]
 
-Measure = Callable[[Mapping[str, Step]], int]
+Measure = Callable[[Mapping[str, PlannedStep]], int]
 """Returns how many bytes these steps would store for a join. It may run a job."""
-Weigh = Callable[["Join", Step], Callable[..., Any] | None]
+Weigh = Callable[["Join", PlannedStep], Callable[..., Any] | None]
 """Returns the `SmallTable` of a join's right step, if its rows are small. It may run a job."""
 
 # These options of a session change each step that reads files, or count for each by itself.
@@ -61,7 +61,7 @@ class Facts(NamedTuple):
         """Return an option of the session, or None."""
         return self.session.options.get(name)
 
-    def partitions_of(self, step: Step) -> int | None:
+    def partitions_of(self, step: PlannedStep) -> int | None:
         """Return the number of a step's reduce tasks, unless it will follow from the bytes that it reads."""
         if step.may_merge:
             return None
@@ -76,7 +76,7 @@ class Facts(NamedTuple):
         except (JobError, OSError):
             return None
 
-    def has_fixed_steps(self, job: Job) -> bool:
+    def has_fixed_steps(self, job: PlannedJob) -> bool:
         """Whether steps must stay as they are: a named keep reuses them, or an option applies to each."""
         keeps = [step.keep for step in job.steps.values() if step.keep and not step.keep.is_done]
         return any(keep.name for keep in keeps) or self.has_options_of_steps

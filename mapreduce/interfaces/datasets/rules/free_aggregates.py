@@ -5,7 +5,7 @@ For `left.join(right, "id").aggregate(…, by="shop").top(10, "price")`::
     before  [read left], [read right] -> [| join of all columns] -> [| aggregate] -> [| top]
     after   [read left; read right | join of three columns] -> [| aggregate] -> [| top, with ties by shop]
 
-This rule only marks the aggregate (`Step.may_shrink`). `row_order` then frees the steps before it.
+This rule only marks the aggregate (`PlannedStep.may_shrink`). `row_order` then frees the steps before it.
 
 Why it cannot show
 ------------------
@@ -33,14 +33,14 @@ from mapreduce.interfaces.datasets.rules.plain_functions import Work, divides_be
 from mapreduce.interfaces.datasets.rules.row_order import is_top, with_free_order
 from mapreduce.interfaces.datasets.rules.step_graph import is_aggregate, readers_of, stages_of, with_steps
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.plan import default_partitions, lineage
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["apply"]
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose aggregates may read fewer bytes."""
     names = [name for name, step in job.steps.items() if is_aggregate(step) and step.after]
     names = [name for name in names if not facts.partitions_of(job.steps[name])]
@@ -51,7 +51,7 @@ def apply(job: Job, facts: Facts) -> Job:
     if not names or facts.keeps_order():
         return job
     readers = readers_of(job)
-    changed: dict[str, Step] = {}
+    changed: dict[str, PlannedStep] = {}
     for name in names:
         if (step := _with_needed_tasks(job, name, facts)) is None:
             continue
@@ -66,7 +66,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def _with_needed_tasks(job: Job, name: str, facts: Facts) -> Step | None:
+def _with_needed_tasks(job: PlannedJob, name: str, facts: Facts) -> PlannedStep | None:
     """Return an aggregate whose readers lose no task if its parts become fewer; None if there is none."""
     step = job.steps[name]
     following = [job.steps[one] for one in _fed_by(job, name)]
@@ -83,7 +83,7 @@ def _with_needed_tasks(job: Job, name: str, facts: Facts) -> Step | None:
     return None if has_whole_tasks else step
 
 
-def _fed_by(job: Job, name: str) -> list[str]:
+def _fed_by(job: PlannedJob, name: str) -> list[str]:
     """Return the steps whose map tasks follow from a step's parts."""
     readers = readers_of(job)
     found = list(readers[name])
@@ -93,7 +93,7 @@ def _fed_by(job: Job, name: str) -> list[str]:
     return found
 
 
-def _may_stay_whole(step: Step, aggregate: Step, facts: Facts) -> bool:
+def _may_stay_whole(step: PlannedStep, aggregate: PlannedStep, facts: Facts) -> bool:
     verdict = verdict_of(step)
     if not verdict.calls:
         return False

@@ -37,12 +37,12 @@ from mapreduce.interfaces.datasets.rules.step_graph import is_aggregate, joins_o
 from mapreduce.interfaces.datasets.slicing.borders import files_can_be_appended
 from mapreduce.interfaces.datasets.verb_functions import each_value, first_pair
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["apply"]
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose shuffles run the plain functions behind them."""
     joins = joins_of(job)
     pairs = [
@@ -51,20 +51,20 @@ def apply(job: Job, facts: Facts) -> Job:
         if len(later) == 1 and _can_follow(job, name, later[0], facts, is_join=name in joins)
     ]
     free = with_free_order(job, facts) if pairs else set()
-    changed: dict[str, Step | None] = {}
+    changed: dict[str, PlannedStep | None] = {}
     for name, later in pairs:
         if name not in free:
             continue
         step = job.steps[later]
         assert isinstance(step.mapper, Chain)
-        then = Step(mapper=replace(step.mapper, follows_reducer=True), operation=step.operation)
+        then = PlannedStep(mapper=replace(step.mapper, follows_reducer=True), operation=step.operation)
         changed[name] = replace(job.steps[name], then=then, pieces=0)
         passing = Chain(gives="as is", reads_states=is_aggregate(step))
         changed[later] = None if step.map_only else replace(step, mapper=passing)
     return with_steps(job, changed)
 
 
-def _can_follow(job: Job, name: str, later: str, facts: Facts, *, is_join: bool) -> bool:
+def _can_follow(job: PlannedJob, name: str, later: str, facts: Facts, *, is_join: bool) -> bool:
     shuffle = job.steps[name]
     step = job.steps[later]
     if not (is_join or _only_moves_rows(shuffle)) or step.after != (name,) or not verdict_of(step).calls:
@@ -78,17 +78,17 @@ def _can_follow(job: Job, name: str, later: str, facts: Facts, *, is_join: bool)
     return divides_behind(shuffle, facts) and has_plain_functions(step, is_join=is_join)
 
 
-def has_plain_functions(step: Step, *, is_join: bool) -> bool:
+def has_plain_functions(step: PlannedStep, *, is_join: bool) -> bool:
     """Whether a step's functions are plain, with small work. `tools.release.compat` replaces it by name."""
     return verdict_of(step).work <= small_work(is_join=is_join)
 
 
-def _only_moves_rows(step: Step) -> bool:
+def _only_moves_rows(step: PlannedStep) -> bool:
     is_repartition = callable(step.partitioner)  # the user has asked for the next step's tasks
     return (step.reducer is each_value and not is_repartition) or step.combiner is first_pair
 
 
-def _keeps_parts(shuffle: Step, last: Step, facts: Facts) -> bool:
+def _keeps_parts(shuffle: PlannedStep, last: PlannedStep, facts: Facts) -> bool:
     """Whether the parts are unseen, or are lines and have a default number."""
     if not facts.is_written:
         return True

@@ -40,14 +40,15 @@ from mapreduce.interfaces.datasets.rules.widths import side_for_slots
 from mapreduce.interfaces.datasets.slicing.rewriting import sliced
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs, is_among
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import is_among
 from mapreduce.plan import default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_url
 
 __all__ = ["apply", "can_be_side", "with_later_sides"]
 
-Sides = Mapping[str, Step]
+Sides = Mapping[str, PlannedStep]
 # Storing smaller files costs less than another job.
 MIN_MEASURED_BYTES = 1 << 20
 # The paths of the left table travel with the job, and each task searches them.
@@ -55,13 +56,13 @@ MAX_PATHS = 256
 _OF_ROWS_OR_TABLES = ("map", "flat_map", "filter", "map_batches", "map_tables", "per_row")
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job with the same result, whose joins run the steps before them where they can."""
     joins = joins_of(job)
     if not joins or facts.has_fixed_steps(job):
         return job
     readers = readers_of(job)
-    changed: dict[str, Step | None] = {}
+    changed: dict[str, PlannedStep | None] = {}
     for name in joins:
         join = job.steps[name]
         own = {one: job.steps[one] for one in join.after if readers[one] == [name]}
@@ -71,20 +72,20 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def _fused(facts: Facts, join: Step, sides: Sides) -> Step:
+def _fused(facts: Facts, join: PlannedStep, sides: Sides) -> PlannedStep:
     """Return a join that runs these steps itself, or else the join as it is."""
     if len(sides) == len(join.after) and not any(side.after for side in sides.values()):
         return _of_files(facts, join, sides)
     return with_later_sides(join, sides) if facts.partitions_of(join) else join
 
 
-def can_be_side(step: Step) -> bool:
+def can_be_side(step: PlannedStep) -> bool:
     """Whether a step only maps, has no settings of its own, and would do the same in another step's tasks."""
     mapper = step.mapper
     if not isinstance(mapper, Chain | TableChain):
         return False
     placed = {name: getattr(step, name) for name in ("reader", "inputs", "after", "pickles", "pieces")}
-    if step != Step(mapper=mapper, **placed):
+    if step != PlannedStep(mapper=mapper, **placed):
         return False
     if any(stage.call.shares for stage in mapper.stages):
         return False
@@ -94,7 +95,7 @@ def can_be_side(step: Step) -> bool:
     return not (verdict.asks_for_task or verdict.has_state)
 
 
-def with_later_sides(join: Step, candidates: Sides) -> Step:
+def with_later_sides(join: PlannedStep, candidates: Sides) -> PlannedStep:
     """Return a join that runs those of the candidates which read other steps."""
     sides = {name: side for name, side in candidates.items() if side.after}
     after = [before for name in join.after for before in (sides[name].after if name in sides else (name,))]
@@ -103,7 +104,7 @@ def with_later_sides(join: Step, candidates: Sides) -> Step:
     return replace(join, after=tuple(after), sides=sides)
 
 
-def _of_files(facts: Facts, join: Step, sides: Sides) -> Step:
+def _of_files(facts: Facts, join: PlannedStep, sides: Sides) -> PlannedStep:
     """Return a join that reads both tables' files itself, if it can."""
     session = facts.session
     measure = None if join.partitions or facts.partitions_of(join) else facts.measure
@@ -137,7 +138,9 @@ def _may_read_twice(session: Session, paths: Sequence[str]) -> bool:
     return not (session.engine.is_local or any(map(is_url, paths)))
 
 
-def _is_sliced(facts: Facts, name: str, side: Step) -> bool:
+def _is_sliced(facts: Facts, name: str, side: PlannedStep) -> bool:
     """Whether a step's function needs more tasks than it has splits, which the map tasks of a join cannot."""
-    steps = sliced(facts.session, Job(steps={name: side_for_slots(name, side, facts)}), is_written=True).steps
+    steps = sliced(
+        facts.session, PlannedJob(steps={name: side_for_slots(name, side, facts)}), is_written=True
+    ).steps
     return any(step.slices for step in steps.values())

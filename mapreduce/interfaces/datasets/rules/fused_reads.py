@@ -38,9 +38,10 @@ from mapreduce.interfaces.datasets.rules.step_graph import stages_of
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step, TotalOrder
+from mapreduce.job import TotalOrder
 from mapreduce.packing.specs.step_inputs import own_inputs, splits_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, MAX_TASKS, Split, default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_on_peers
 
@@ -52,7 +53,7 @@ ROW_OVERHEAD_BYTES = 128
 TEXT_GROWTH = 4
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job with the same result, without the steps that only add paths where it can."""
     if not (reads := bare_reads(job, facts)):
         return job
@@ -66,20 +67,20 @@ def apply(job: Job, facts: Facts) -> Job:
     return replace(job, steps=steps)
 
 
-def bare_reads(job: Job, facts: Facts) -> list[str]:
+def bare_reads(job: PlannedJob, facts: Facts) -> list[str]:
     """Return the steps that only add paths, unless the job's steps must stay."""
     reads = [name for name, step in job.steps.items() if _is_bare_read(step)]
     return [] if not reads or facts.has_fixed_steps(job) or facts.option("split_bytes") else reads
 
 
-def _is_bare_read(step: Step) -> bool:
+def _is_bare_read(step: PlannedStep) -> bool:
     chain = step.mapper
     if not isinstance(chain, Chain) or not only_adds_paths(chain.stages):
         return False
     return step.map_only and step.keep is None and chain.gives in ("rows", "located")
 
 
-def with_own_read(job: Job, name: str, *, joins_files: bool = False) -> Step | None:
+def with_own_read(job: PlannedJob, name: str, *, joins_files: bool = False) -> PlannedStep | None:
     """Return a step that does the work of the read before it too, in other tasks; None if it cannot."""
     step = job.steps[name]
     chain = step.mapper.chain if isinstance(step.mapper, RecordChain) else step.mapper
@@ -102,7 +103,7 @@ def with_own_read(job: Job, name: str, *, joins_files: bool = False) -> Step | N
     return replace(step, mapper=mapper, after=(), reader=read.reader, inputs=own)
 
 
-def _fused(facts: Facts, job: Job, name: str) -> Step | None:
+def _fused(facts: Facts, job: PlannedJob, name: str) -> PlannedStep | None:
     """Return `with_own_read` unless that could show."""
     fused = with_own_read(job, name)
     if fused is None or _hides_tasks(job, name, is_written=facts.is_written):
@@ -113,7 +114,7 @@ def _fused(facts: Facts, job: Job, name: str) -> Step | None:
     return with_own_read(job, name, joins_files=True)
 
 
-def _hides_tasks(job: Job, name: str, *, is_written: bool) -> bool:
+def _hides_tasks(job: PlannedJob, name: str, *, is_written: bool) -> bool:
     step = job.steps[name]
     if not all(stage.takes_single_rows for stage in stages_of(step)) or verdict_of(step).has_state:
         return False
@@ -122,7 +123,7 @@ def _hides_tasks(job: Job, name: str, *, is_written: bool) -> bool:
     return borders.output_hides_borders(job, name, is_written=is_written)
 
 
-def _has_same_tasks(session: Session, read: Step, step: Step) -> bool:
+def _has_same_tasks(session: Session, read: PlannedStep, step: PlannedStep) -> bool:
     """Whether each split of a read would become one task of the next step, with the same partitions."""
     if type(read.reader) is not readers.WholeFile:
         return False
@@ -130,7 +131,7 @@ def _has_same_tasks(session: Session, read: Step, step: Step) -> bool:
     read = replace(read, inputs=own)
     try:
         with session.engine.sources(own.paths, hidden=bool(session.options.get("hidden"))) as sources:
-            splits = splits_of(Job(steps={"read": read}), read, sources, DEFAULT_SPLIT_BYTES)
+            splits = splits_of(PlannedJob(steps={"read": read}), read, sources, DEFAULT_SPLIT_BYTES)
     except (JobError, OSError):  # only the job can list this input, or it will say what is wrong with it
         return False
     has_known_sizes = all(source.splittable for source in sources)  # a compressed file has not
@@ -145,7 +146,7 @@ def _has_same_tasks(session: Session, read: Step, step: Step) -> bool:
     return default_partitions(_most_stored_bytes(read, files)) == 1
 
 
-def _most_stored_bytes(read: Step, files: Iterable[Split]) -> int:
+def _most_stored_bytes(read: PlannedStep, files: Iterable[Split]) -> int:
     """A row may hold its file's name twice: in the pair, and for `task.input_path`."""
     growth = TEXT_GROWTH if getattr(read.reader, "encoding", None) else 1
     return sum(

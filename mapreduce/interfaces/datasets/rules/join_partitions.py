@@ -50,9 +50,9 @@ from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side
 from mapreduce.interfaces.datasets.rules.row_order import with_free_order, with_hidden_order
 from mapreduce.interfaces.datasets.rules.step_graph import joins_of, readers_of, stages_of, with_steps
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.plan import default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 
 __all__ = ["ROW_GROWTH", "apply", "can_merge", "file_bytes"]
@@ -63,7 +63,7 @@ GROWTH = 4
 ROW_GROWTH = 2
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose joins of large files have their partitions."""
     later = readers_of(job)
     joins = [name for name in joins_of(job) if not facts.partitions_of(job.steps[name])]
@@ -73,7 +73,7 @@ def apply(job: Job, facts: Facts) -> Job:
         return job
     free = with_free_order(job, facts)
     hidden = with_hidden_order(job, free)
-    changed: dict[str, Step | None] = {}
+    changed: dict[str, PlannedStep | None] = {}
     for name in joins:
         join = job.steps[name]
         sides = [job.steps[one] for one in join.after]
@@ -88,7 +88,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def file_bytes(steps: Iterable[Step], facts: Facts) -> int | None:
+def file_bytes(steps: Iterable[PlannedStep], facts: Facts) -> int | None:
     """Return how many bytes these first steps read, uncompressed; None if that is unknown."""
     total_bytes = 0
     for step in steps:
@@ -107,12 +107,12 @@ def can_merge(facts: Facts) -> bool:
     return facts.session.engine.is_local or facts.session.engine.outlives_client
 
 
-def _reads_files(step: Step) -> bool:
+def _reads_files(step: PlannedStep) -> bool:
     paths = own_inputs(step).paths
     return bool(paths) and "-" not in paths and can_be_side(step)
 
 
-def _is_large_text(side: Step, facts: Facts) -> bool:
+def _is_large_text(side: PlannedStep, facts: Facts) -> bool:
     is_text = type(side.reader) in (readers.Csv, readers.JsonLines)
     if not is_text or stages_of(side) or getattr(side.reader, "columns", None):
         return False

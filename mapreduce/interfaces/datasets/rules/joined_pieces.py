@@ -28,16 +28,16 @@ from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.plain_functions import Work, divides_behind
 from mapreduce.interfaces.datasets.rules.step_graph import with_steps
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.packing.specs.whole_tasks import inherited
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["apply"]
 
 PIECES_FOR_LOOPS = 4
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose shuffles read cut parts in fewer tasks, where their functions are plain."""
     if facts.has_fixed_steps(job):
         return job
@@ -46,7 +46,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, {name: step for name, step in changed.items() if step.pieces_per_task > 1})
 
 
-def _may_join(job: Job, step: Step, facts: Facts) -> bool:
+def _may_join(job: PlannedJob, step: PlannedStep, facts: Facts) -> bool:
     if step.map_only or step.partitioner is not None or inherited(job.steps, step.after):
         return False
     read = [job.steps[name] for name in step.after]
@@ -54,7 +54,7 @@ def _may_join(job: Job, step: Step, facts: Facts) -> bool:
     return is_cut and all(divides_behind(one, facts) for one in (*read, step))
 
 
-def _pieces_per_task(step: Step) -> int:
+def _pieces_per_task(step: PlannedStep) -> int:
     mapping = [one for one in (step, *(step.sides or {}).values()) if one.mapper is not None]
     if not mapping or any(verdict_of(one).has_state for one in mapping):
         return 1

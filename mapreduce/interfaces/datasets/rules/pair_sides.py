@@ -21,16 +21,16 @@ from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side, with_la
 from mapreduce.interfaces.datasets.rules.row_order import with_free_order
 from mapreduce.interfaces.datasets.rules.step_graph import joins_of, stages_of, with_steps
 from mapreduce.interfaces.datasets.verb_functions import JoinSide
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["apply"]
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job without the steps that only prepare stored pairs for a join."""
     joins = [name for name in joins_of(job) if not job.steps[name].sides]
     free = with_free_order(job, facts) if joins else set()
-    changed: dict[str, Step | None] = {}
+    changed: dict[str, PlannedStep | None] = {}
     for name in filter(free.__contains__, joins):
         join = job.steps[name]
         fused = with_later_sides(
@@ -41,7 +41,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def _only_wraps(step: Step) -> bool:
+def _only_wraps(step: PlannedStep) -> bool:
     if [type(stage.call.function) for stage in stages_of(step)] != [JoinSide]:
         return False
     return getattr(step.mapper, "reads", "") in ("PAIRS", "ROWS") and can_be_side(step)

@@ -29,9 +29,9 @@ from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.verb_functions import Keyed, Reducing, by_key
-from mapreduce.job import Step
 from mapreduce.packing.user_code.state.bytecode import nested
 from mapreduce.packing.user_code.state.reach import Reach, reach
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.ranges.safe_libraries import DYNAMIC_NAMES, FILE_NAMES, IMPURE_NAMES, REFUSED_NAMES
 
 __all__ = ["Work", "divides_behind", "row_work_of", "small_work", "work_of"]
@@ -66,7 +66,7 @@ class Work(IntEnum):
     NOT_PLAIN = auto()
 
 
-def divides_behind(shuffle: Step, facts: Facts) -> bool:
+def divides_behind(shuffle: PlannedStep, facts: Facts) -> bool:
     """Whether a task with a whole partition of this step may be divided, and has no time limit."""
     engine = facts.session.engine
     if not (engine.is_local or engine.outlives_client):  # other clusters divide no tasks
@@ -82,7 +82,7 @@ def small_work(*, is_join: bool) -> Work:
     return Work.ROW_LOOP if is_join else Work.SHORT
 
 
-def work_of(step: Step) -> Work:
+def work_of(step: PlannedStep) -> Work:
     """Return the work of a step's map tasks. To be plain, their functions must also take single rows."""
     chain = step.mapper
     if not (isinstance(chain, Chain) and chain.takes_single_rows and _has_no_options(step)):
@@ -99,7 +99,7 @@ def work_of(step: Step) -> Work:
     return _work_of_calls(calls)
 
 
-def row_work_of(step: Step) -> Work:
+def row_work_of(step: PlannedStep) -> Work:
     """Return the work of the functions of single rows in a step's mapper."""
     chain = step.mapper
     if chain is None:
@@ -128,8 +128,8 @@ def _work_of_calls(calls: Sequence[Call]) -> Work:
     return max(work, Work.ROW_LOOP) if flat_maps else work
 
 
-def _has_no_options(step: Step) -> bool:
-    default = Step()
+def _has_no_options(step: PlannedStep) -> bool:
+    default = PlannedStep()
     return all(getattr(step, name) == getattr(default, name) for name in _OPTIONS)
 
 

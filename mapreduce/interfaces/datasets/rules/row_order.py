@@ -17,7 +17,8 @@ from mapreduce.interfaces.datasets.verb_functions import (
     counted_table,
 )
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step, batch_kind
+from mapreduce.job import batch_kind
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = [
     "is_count",
@@ -29,7 +30,7 @@ __all__ = [
 ]
 
 
-def with_free_order(job: Job, facts: Facts) -> set[str]:
+def with_free_order(job: PlannedJob, facts: Facts) -> set[str]:
     """Return the steps behind which nothing picks, numbers or batches rows by their position.
 
     Their order may still reach the result, as the order of its rows or of a group's values.
@@ -51,7 +52,7 @@ def with_free_order(job: Job, facts: Facts) -> set[str]:
     return free
 
 
-def with_hidden_order(job: Job, free: set[str]) -> set[str]:
+def with_hidden_order(job: PlannedJob, free: set[str]) -> set[str]:
     """Return those of the free steps whose rows are only counted or aggregated, so that no order shows."""
     readers = readers_of(job)
     hidden: set[str] = set()
@@ -65,7 +66,7 @@ def with_hidden_order(job: Job, free: set[str]) -> set[str]:
     return hidden
 
 
-def with_inner_order(job: Job, among: set[str]) -> set[str]:
+def with_inner_order(job: PlannedJob, among: set[str]) -> set[str]:
     """Return those of these steps whose partitions can only change the order of a later key's values.
 
     All ways from them end in a count, or in a shuffle that makes one row of each key's values.
@@ -85,21 +86,21 @@ def with_inner_order(job: Job, among: set[str]) -> set[str]:
     return inner
 
 
-def _combines_values(step: Step) -> bool:
+def _combines_values(step: PlannedStep) -> bool:
     return is_aggregate(step) or is_top(step) or is_reduce_by_key(step)
 
 
-def is_reduce_by_key(step: Step) -> bool:
+def is_reduce_by_key(step: PlannedStep) -> bool:
     """Whether a step is that of `Dataset.reduce_by_key`."""
     return isinstance(getattr(step.reducer, "__self__", None), Reducing)
 
 
-def is_count(step: Step) -> bool:
+def is_count(step: PlannedStep) -> bool:
     """Whether a step ends by counting its rows."""
     return any(one.call.function is counted or one.call.function is counted_table for one in stages_of(step))
 
 
-def _maps_any_order(step: Step) -> bool:
+def _maps_any_order(step: PlannedStep) -> bool:
     if not all(map(_maps_any_order, (step.sides or {}).values())):
         return False
     if step.mapper is None:
@@ -118,20 +119,20 @@ def _takes_any_order(stage: Stage) -> bool:
     return stage.takes_single_rows or call.method == "per_row" or isinstance(call.function, Reducing)
 
 
-def _reduces_any_order(step: Step) -> bool:
+def _reduces_any_order(step: PlannedStep) -> bool:
     if _sees_partitions(step) or getattr(step.operation, "keeps_first", False):
         return False
     return not isinstance(getattr(step.reducer, "__self__", None), First | FirstTables | Sampled)
 
 
-def _sees_partitions(step: Step) -> bool:
+def _sees_partitions(step: PlannedStep) -> bool:
     """Whether a step's functions could tell which keys share a reduce task."""
     if callable(step.partitioner) or batch_kind(step.reducer):
         return True
     return bool(step.other_rows) and verdict_of(step).reducer_has_state
 
 
-def is_top(step: Step) -> bool:
+def is_top(step: PlannedStep) -> bool:
     """Whether a step is that of `Dataset.top`."""
     if step.operation is None:
         return False
@@ -140,6 +141,6 @@ def is_top(step: Step) -> bool:
     return isinstance(step.operation, Top)
 
 
-def _picks_among_ties(step: Step) -> bool:
+def _picks_among_ties(step: PlannedStep) -> bool:
     """Whether a step is a `top` that keeps the first of equal rows."""
     return is_top(step) and not getattr(step.operation, "ties", ())

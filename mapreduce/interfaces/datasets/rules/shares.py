@@ -25,10 +25,11 @@ from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.step_graph import stages_of
 from mapreduce.interfaces.datasets.slicing.borders import output_hides_borders
 from mapreduce.interfaces.datasets.verdicts import Division, verdict_of
-from mapreduce.job import Job, Step
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.packing.specs.bounds import MAX_STEPS
-from mapreduce.packing.specs.step_inputs import OwnInputs, splits_of
+from mapreduce.packing.specs.step_inputs import item_starts, splits_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, LAUNCH_VARIABLE
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.reports.report.idle_slots import few_slots_warning
 from mapreduce.system.warning_lines import warn
 
@@ -40,7 +41,7 @@ MAX_DEALT_BYTES = 256 << 20
 TASKS_PER_SHARE = 4
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job with the same result, whose functions can reach their limits."""
     calls = {name: one.call for name, step in job.steps.items() for one in stages_of(step) if one.call.shares}
     if not calls or (facts.option("inline") and not _slots(facts)):
@@ -48,7 +49,7 @@ def apply(job: Job, facts: Facts) -> Job:
     from mapreduce.interfaces.datasets.slicing.dealing import can_deal, dealt
 
     may_add_steps = _may_add_steps(job, facts) and len(job.steps) + 2 * len(calls) <= MAX_STEPS
-    steps: dict[str, Step] = {}
+    steps: dict[str, PlannedStep] = {}
     for name, step in job.steps.items():
         if name not in calls:
             steps[name] = step
@@ -73,14 +74,14 @@ def _slots(facts: Facts) -> int:
     return session.slots_for_slices()
 
 
-def _may_add_steps(job: Job, facts: Facts) -> bool:
+def _may_add_steps(job: PlannedJob, facts: Facts) -> bool:
     """A named keep reuses the tasks that the steps have, and `limit` ends them early."""
     if any(step.keep and step.keep.name and not step.keep.is_done for step in job.steps.values()):
         return False
     return not (facts.option("keep") or facts.option("limit") or LAUNCH_VARIABLE in os.environ)
 
 
-def _gains_by_dealing(job: Job, name: str, call: Call, facts: Facts) -> bool:
+def _gains_by_dealing(job: PlannedJob, name: str, call: Call, facts: Facts) -> bool:
     """Rows of a plain function move only if it may be divided, and only for a ring's fixed shares."""
     step = job.steps[name]
     if not call.overlap:
@@ -101,14 +102,14 @@ def _can_be_listed(own: OwnInputs) -> bool:
     return bool(own.paths) and "-" not in own.paths
 
 
-def _tasks_of(step: Step, facts: Facts) -> int | None:
+def _tasks_of(step: PlannedStep, facts: Facts) -> int | None:
     """Return the number of a step's map tasks, unless only the job can tell."""
     own = step.inputs
     if not isinstance(own, OwnInputs):
         return None
-    alone = Job(steps={"first": step})
+    alone = PlannedJob(steps={"first": step})
     if own.items is not None:
-        return len(own.items.starts(alone))
+        return len(item_starts(own.items, alone))
     if not _can_be_listed(own) or facts.option("encoding") or facts.option("skip_damaged_files"):
         return None
     try:
@@ -118,7 +119,7 @@ def _tasks_of(step: Step, facts: Facts) -> int | None:
         return None
 
 
-def _is_divided(step: Step, facts: Facts) -> bool:
+def _is_divided(step: PlannedStep, facts: Facts) -> bool:
     """Whether idle slots can take rows from a step's running tasks, as far as the plan can tell."""
     session = facts.session
     has_division = session.engine.is_local or (session.engine.outlives_client and session.shared is None)
@@ -128,7 +129,7 @@ def _is_divided(step: Step, facts: Facts) -> bool:
     )
 
 
-def _shares(step: Step, call: Call, facts: Facts, tasks: int, *, deals: bool) -> int:
+def _shares(step: PlannedStep, call: Call, facts: Facts, tasks: int, *, deals: bool) -> int:
     """Return a function's number of shares. Unless the step `deals`, only its `tasks` can use them."""
     engine = facts.session.engine
     slots = _slots(facts) if call.overlap else _slots_within_concurrency(call, facts)
@@ -157,7 +158,7 @@ def _slots_within_concurrency(call: Call, facts: Facts) -> int:
     return min(slots or call.concurrency, call.concurrency)
 
 
-def _with_shares(step: Step, shares: int, *, joins_files: bool) -> Step:
+def _with_shares(step: PlannedStep, shares: int, *, joins_files: bool) -> PlannedStep:
     """With `joins_files`, calls of single rows overlap with those of the task's next file."""
     chain = step.mapper.chain if isinstance(step.mapper, RecordChain) else step.mapper
     stages = tuple(

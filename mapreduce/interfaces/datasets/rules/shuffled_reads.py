@@ -27,15 +27,15 @@ from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.fused_reads import bare_reads, with_own_read
 from mapreduce.interfaces.datasets.rules.row_order import with_free_order
 from mapreduce.interfaces.datasets.rules.step_graph import readers_of, with_steps
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.plan import default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 
 __all__ = ["apply"]
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose steps before a shuffle read large files themselves."""
     for read in bare_reads(job, facts):
         if not (_is_only_shuffled(job, read) and read in with_free_order(job, facts)):
@@ -47,7 +47,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return job
 
 
-def _is_only_shuffled(job: Job, read: str) -> bool:
+def _is_only_shuffled(job: PlannedJob, read: str) -> bool:
     later = readers_of(job)
     waiting = [read]
     for name in waiting:
@@ -59,7 +59,7 @@ def _is_only_shuffled(job: Job, read: str) -> bool:
     return True
 
 
-def _reads_large_files(read: Step, facts: Facts) -> bool:
+def _reads_large_files(read: PlannedStep, facts: Facts) -> bool:
     own = own_inputs(read)
     if type(read.reader or readers.Text()) not in (readers.Text, readers.WholeFile) or "-" in own.paths:
         return False
@@ -68,7 +68,7 @@ def _reads_large_files(read: Step, facts: Facts) -> bool:
     return is_large and all(file.splittable for file in files)
 
 
-def _spread(step: Step, facts: Facts) -> Step:
+def _spread(step: PlannedStep, facts: Facts) -> PlannedStep:
     if step.divisible is False or facts.option("divisible") is False:  # the user wants few calls at once
         return step
     return replace(step, inputs=replace(own_inputs(step), spreads=True))

@@ -20,19 +20,19 @@ from mapreduce.interfaces.datasets.slicing.borders import files_can_be_appended
 from mapreduce.interfaces.datasets.slicing.cutting import with_small_splits
 from mapreduce.interfaces.datasets.slicing.key_ranges import with_key_ranges
 from mapreduce.interfaces.datasets.slicing.rewriting import has_fixed_tasks, sliced
-from mapreduce.job import Job
+from mapreduce.planned import PlannedJob
 
 __all__ = ["key_ranges", "slices"]
 
 
-def key_ranges(job: Job, facts: Facts) -> Job:
+def key_ranges(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Let several peers reduce a shuffle's only partition."""
     if has_fixed_tasks(facts.session, job):
         return job
     return with_key_ranges(facts.session, job, facts.run_options)
 
 
-def slices(job: Job, facts: Facts) -> Job:
+def slices(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Cut splits, so that all slots have tasks."""
     if not (facts.is_written or facts.feeds_job or has_fixed_tasks(facts.session, job)):
         job = with_small_splits(job, facts.option("divisible"))

@@ -41,9 +41,9 @@ from mapreduce.interfaces.datasets.rules.step_graph import (
 )
 from mapreduce.interfaces.datasets.verb_functions import each_value
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import own_inputs
 from mapreduce.plan import default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ ITEM_BYTES = 32
 _MIRRORED = {"inner": "inner", "right": "left"}
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose only join needs no shuffle, if one of its tables is small."""
     joins = joins_of(job)
     if len(joins) != 1 or not facts.may_broadcast:
@@ -74,7 +74,7 @@ def apply(job: Job, facts: Facts) -> Job:
     if (table := facts.small_table(join, job.steps[join.right])) is None:
         return job
     stages = (*large.mapper.stages, Stage(Call("fold", table, label="broadcast join", is_ours=True)))
-    changed: dict[str, Step | None] = {join.left: None, join.right: None}
+    changed: dict[str, PlannedStep | None] = {join.left: None, join.right: None}
     mapper = replace(large.mapper, joins_files=True)  # so that a task loads the table once
     if count := job.steps[name].then:
         changed[name] = replace(large, mapper=replace(mapper, stages=(*stages, *stages_of(count))))
@@ -85,7 +85,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def _with_small_right(job: Job, name: str, facts: Facts) -> Join | None:
+def _with_small_right(job: PlannedJob, name: str, facts: Facts) -> Join | None:
     """Return the join with its used columns, turned so that the left table is large and the right small."""
     from mapreduce.steps.operations import Join
 
@@ -109,7 +109,7 @@ def _with_small_right(job: Job, name: str, facts: Facts) -> Join | None:
     return replace(join, used=used) if pays and has_python_rows and join.how in ("inner", "left") else None
 
 
-def _summarized_columns(job: Job, name: str) -> tuple[str, ...] | None:
+def _summarized_columns(job: PlannedJob, name: str) -> tuple[str, ...] | None:
     """Return what the count or the aggregate directly behind a join reads; None if anything else follows."""
     if then := job.steps[name].then:
         return () if is_count(then) and len(stages_of(then)) == 1 else None
@@ -119,7 +119,7 @@ def _summarized_columns(job: Job, name: str) -> tuple[str, ...] | None:
     return None
 
 
-def _reads_own_input(side: Step) -> bool:
+def _reads_own_input(side: PlannedStep) -> bool:
     """Whether a step reads items, or files with one of our readers that leaves no field undeclared."""
     if side.after or "-" in own_inputs(side).paths or not can_be_side(side):
         return False
@@ -134,7 +134,7 @@ def _reads_own_input(side: Step) -> bool:
     return type(reader) in (readers.Text, readers.JsonLines, readers.Parquet)
 
 
-def _input_bytes(side: Step, facts: Facts) -> int | None:
+def _input_bytes(side: PlannedStep, facts: Facts) -> int | None:
     """Return the size of a step's files. Each item counts as a short line."""
     own = own_inputs(side)
     if own.items is not None:
@@ -145,7 +145,7 @@ def _input_bytes(side: Step, facts: Facts) -> int | None:
     return sum(file.size_bytes for file in files) if files else None
 
 
-def _may_run_twice(job: Job, join: str) -> bool:
+def _may_run_twice(job: PlannedJob, join: str) -> bool:
     """Whether the join's tables are the job's only inputs, and all of the user's functions are plain."""
     for name, step in job.steps.items():
         has_our_reducer = step.map_only or step.operation is not None or step.reducer is each_value

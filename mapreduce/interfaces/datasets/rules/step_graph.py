@@ -9,12 +9,12 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from mapreduce.interfaces.datasets.chains import RecordChain, Stage
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["is_aggregate", "joins_of", "readers_of", "stages_of", "with_steps"]
 
 
-def joins_of(job: Job) -> list[str]:
+def joins_of(job: PlannedJob) -> list[str]:
     """Return the names of the shuffled joins."""
     if not any(step.operation for step in job.steps.values()):  # few other jobs need this import
         return []
@@ -23,7 +23,7 @@ def joins_of(job: Job) -> list[str]:
     return [name for name, step in job.steps.items() if isinstance(step.operation, Join)]
 
 
-def is_aggregate(step: Step) -> bool:
+def is_aggregate(step: PlannedStep) -> bool:
     """Whether a step is that of `Dataset.aggregate`."""
     if step.operation is None:
         return False
@@ -32,7 +32,7 @@ def is_aggregate(step: Step) -> bool:
     return isinstance(step.operation, Aggregate)
 
 
-def readers_of(job: Job) -> dict[str, list[str]]:
+def readers_of(job: PlannedJob) -> dict[str, list[str]]:
     """Return for each step those that read it."""
     readers: dict[str, list[str]] = {name: [] for name in job.steps}
     for name, step in job.steps.items():
@@ -41,13 +41,13 @@ def readers_of(job: Job) -> dict[str, list[str]]:
     return readers
 
 
-def stages_of(step: Step) -> tuple[Stage, ...]:
+def stages_of(step: PlannedStep) -> tuple[Stage, ...]:
     """Return the functions of a step's mapper."""
     mapper = step.mapper.chain if isinstance(step.mapper, RecordChain) else step.mapper
     return getattr(mapper, "stages", ())
 
 
-def with_steps(job: Job, changed: Mapping[str, Step | None]) -> Job:
+def with_steps(job: PlannedJob, changed: Mapping[str, PlannedStep | None]) -> PlannedJob:
     """Return a job with some steps replaced, and without those that are None."""
     if not changed:
         return job

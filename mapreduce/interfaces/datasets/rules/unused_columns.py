@@ -32,7 +32,7 @@ from mapreduce.interfaces.datasets.rules.step_graph import (
     stages_of,
     with_steps,
 )
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["apply"]
 
@@ -40,10 +40,10 @@ __all__ = ["apply"]
 _ALL_NAMES = "#ringreduce.names"
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose joins know which of their columns are used."""
     readers = readers_of(job)
-    changed: dict[str, Step] = {}
+    changed: dict[str, PlannedStep] = {}
     for name in reversed(joins_of(job)):
         step = job.steps[name]
         later = [step.then] if step.then else [changed.get(one, job.steps[one]) for one in readers[name]]
@@ -63,7 +63,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, {name: step for name, step in changed.items() if name in free})
 
 
-def _columns_read(step: Step) -> tuple[str, ...] | None:
+def _columns_read(step: PlannedStep) -> tuple[str, ...] | None:
     if stages := stages_of(step):
         return stages[0].only_reads
     join: Any = step.operation

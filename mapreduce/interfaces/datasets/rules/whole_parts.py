@@ -5,9 +5,9 @@ For `links.join(ranks).flat_map(f).reduce_by_key(add)`::
     before  … -> [| join] -> [f and the combiner, in 16 tasks | add]
     after   … -> [| join] -> [f and the combiner, in a task for each partition | add]
 
-The compiler cuts a shuffle's output for 16 tasks (`Step.pieces`), in case the next function is slow. A quick
-one loses by that: its combiner seldom sees a key twice in so few rows, and a loop pays for 16 tasks in every
-round. So this rule takes the cut back if
+The compiler cuts a shuffle's output for 16 tasks (`PlannedStep.pieces`), in case the next function is slow. A
+quick one loses by that: its combiner seldom sees a key twice in so few rows, and a loop pays for 16 tasks in
+every round. So this rule takes the cut back if
 
 1. every function up to the next shuffle is known to do little work for a row (`plain_functions`);
 2. the next shuffle is no sort, which would draw another sample of its keys;
@@ -31,13 +31,13 @@ from mapreduce.interfaces.datasets.rules.plain_functions import Work, divides_be
 from mapreduce.interfaces.datasets.rules.row_order import with_free_order
 from mapreduce.interfaces.datasets.rules.step_graph import joins_of, readers_of, with_steps
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["apply"]
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job in which quick functions between two shuffles get whole partitions."""
     shuffles = [
         name
@@ -48,11 +48,11 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, {name: replace(job.steps[name], pieces=0) for name in shuffles if name in free})
 
 
-def _is_cut_for_this_job(step: Step) -> bool:
+def _is_cut_for_this_job(step: PlannedStep) -> bool:
     return step.pieces == SPREAD_TASKS and not step.keep  # kept rows may get other readers
 
 
-def _only_quick_work_follows(job: Job, shuffle: str) -> bool:
+def _only_quick_work_follows(job: PlannedJob, shuffle: str) -> bool:
     """Whether all ways from a shuffle lead through small work to another one, which is no sort.
 
     Every step on the way counts, since it gets a task for each task of the step before it.
@@ -74,7 +74,7 @@ def _only_quick_work_follows(job: Job, shuffle: str) -> bool:
     return True
 
 
-def _work_on(source: str, step: Step) -> Work:
+def _work_on(source: str, step: PlannedStep) -> Work:
     """Return a step's work for a row of one of its inputs. A join may have a mapper for each."""
     sides = [side for side in (step.sides or {}).values() if source in side.after]
     mapping = sides[0] if sides else step

@@ -20,8 +20,8 @@ in parts, the order of the result, a sample, or a function    none
 ============================================================  ================================================
 
 Three kinds of stages have one: the map tasks of a first step (`OwnInputs.width`), the reduce tasks of a
-shuffle (`Step.width`), and the map tasks behind a shuffle (`Step.piece_width`). Steps on Arrow columns have
-none, as their tasks are short already. Nor have tasks that the user has chosen.
+shuffle (`PlannedStep.width`), and the map tasks behind a shuffle (`PlannedStep.piece_width`). Steps on Arrow
+columns have none, as their tasks are short already. Nor have tasks that the user has chosen.
 
 Why it cannot show
 ------------------
@@ -53,9 +53,10 @@ from mapreduce.interfaces.datasets.slicing.rewriting import has_fixed_tasks
 from mapreduce.interfaces.datasets.slicing.sizing import SMALL_INPUT_BYTES
 from mapreduce.interfaces.datasets.verb_functions import Reducing
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs, has_users_reader, own_inputs
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import has_users_reader, own_inputs
 from mapreduce.plan import lineage
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import runs_on_arrow
 
 __all__ = ["FIXED_WIDTH", "apply", "for_slots", "side_for_slots"]
@@ -64,7 +65,7 @@ __all__ = ["FIXED_WIDTH", "apply", "for_slots", "side_for_slots"]
 FIXED_WIDTH = 48
 
 
-def apply(job: Job, facts: Facts) -> Job:
+def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job with `FIXED_WIDTH` where that shows only in floats, or in the order of a key's values."""
     if facts.feeds_job or facts.has_fixed_steps(job) or has_fixed_tasks(facts.session, job):
         return job
@@ -85,7 +86,7 @@ def apply(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def for_slots(job: Job, facts: Facts) -> Job:
+def for_slots(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose map tasks have the slots as their width, where their borders do not show."""
     if has_fixed_tasks(facts.session, job):
         return job
@@ -103,14 +104,14 @@ def for_slots(job: Job, facts: Facts) -> Job:
     return with_steps(job, changed)
 
 
-def side_for_slots(name: str, side: Step, facts: Facts) -> Step:
+def side_for_slots(name: str, side: PlannedStep, facts: Facts) -> PlannedStep:
     """Return a table that a join reads itself, with the slots as its width. A join hides all borders."""
     if not (_may_cut_input(side, facts) and borders.maps_single_rows(side)):
         return side
-    return _with_wide_splits(Job(steps={name: side}), name, side, facts.session.slots_for_slices())
+    return _with_wide_splits(PlannedJob(steps={name: side}), name, side, facts.session.slots_for_slices())
 
 
-def _ahead_of_stored_results(job: Job) -> set[str]:
+def _ahead_of_stored_results(job: PlannedJob) -> set[str]:
     """Return the steps whose rows may reach a cache. Kept rows may do so in a later job."""
     storing = [
         name
@@ -123,7 +124,7 @@ def _ahead_of_stored_results(job: Job) -> set[str]:
 # -- map tasks ---------------------------------------------------------------------------------------------
 
 
-def _may_cut_input(step: Step, facts: Facts) -> bool:
+def _may_cut_input(step: PlannedStep, facts: Facts) -> bool:
     """Whether a step reads files as Python rows, and neither the user nor its functions fix its splits."""
     own = step.inputs
     if not isinstance(own, OwnInputs) or own.items is not None:
@@ -135,7 +136,7 @@ def _may_cut_input(step: Step, facts: Facts) -> bool:
     return not has_users_reader(step) and _maps_any_run(step)
 
 
-def _maps_any_run(step: Step) -> bool:
+def _maps_any_run(step: PlannedStep) -> bool:
     """Whether a mapper takes Python rows, and cannot tell where they begin and end."""
     chain = borders.chain_of(step)
     if chain is None or step.gives_tables or (step.uses_tables and step.operation is None):
@@ -147,26 +148,26 @@ def _takes_any_run(stage: Stage) -> bool:
     return stage.takes_single_rows or isinstance(stage.call.function, Reducing)
 
 
-def _with_wide_splits(job: Job, name: str, step: Step, width: int) -> Step:
+def _with_wide_splits(job: PlannedJob, name: str, step: PlannedStep, width: int) -> PlannedStep:
     # A small input may be a list of slow calls, for which splits must not take the place of slices.
     from_bytes = 0 if has_quick_tasks(job, name) else SMALL_INPUT_BYTES
     inputs = replace(own_inputs(step), width=width, wide_from_bytes=from_bytes)
     return replace(step, inputs=inputs, split_width=width)
 
 
-def _hides_splits(job: Job, name: str, facts: Facts) -> bool:
+def _hides_splits(job: PlannedJob, name: str, facts: Facts) -> bool:
     chain = borders.chain_of(job.steps[name])
     if chain is None or not chain.takes_single_rows:
         return False
     return borders.output_hides_borders(job, name, is_written=facts.is_written)
 
 
-def _hides_pieces(job: Job, name: str, facts: Facts) -> bool:
+def _hides_pieces(job: PlannedJob, name: str, facts: Facts) -> bool:
     is_read = any(name in step.after for step in job.steps.values())
     return is_read and borders.parts_are_unseen(job, name, is_written=facts.is_written)
 
 
-def _splits_show_only_in_floats(job: Job, name: str, facts: Facts) -> bool:
+def _splits_show_only_in_floats(job: PlannedJob, name: str, facts: Facts) -> bool:
     step = job.steps[name]
     if _hides_splits(job, name, facts):
         return False
@@ -177,7 +178,7 @@ def _splits_show_only_in_floats(job: Job, name: str, facts: Facts) -> bool:
     return _parts_only_feed_shuffles(job, name)
 
 
-def _parts_only_feed_shuffles(job: Job, source: str) -> bool:
+def _parts_only_feed_shuffles(job: PlannedJob, source: str) -> bool:
     """Whether all ways from a step lead to shuffles that take its rows in any runs, and are no sorts."""
     readers = readers_of(job)
     sources = [source]  # it grows by the map-only steps that pass the rows on
@@ -197,14 +198,14 @@ def _parts_only_feed_shuffles(job: Job, source: str) -> bool:
 # -- reduce tasks ------------------------------------------------------------------------------------------
 
 
-def _has_default_tasks(job: Job, step: Step, facts: Facts) -> bool:
+def _has_default_tasks(job: PlannedJob, step: PlannedStep, facts: Facts) -> bool:
     """Whether a step shuffles Python rows, and the user has left its partitions and pieces to us."""
     if step.map_only or step.pieces == 1 or facts.partitions_of(step):
         return False
     return False not in (step.divisible, facts.option("divisible")) and not runs_on_arrow(job, step)
 
 
-def _may_get_partitions(job: Job, name: str, facts: Facts, inner: set[str]) -> bool:
+def _may_get_partitions(job: PlannedJob, name: str, facts: Facts, inner: set[str]) -> bool:
     if job.steps[name].partitioner is not None:  # a sort would pay for a sample
         return False
     return all(
@@ -214,12 +215,12 @@ def _may_get_partitions(job: Job, name: str, facts: Facts, inner: set[str]) -> b
     )
 
 
-def _may_get_states(step: Step) -> bool:
+def _may_get_states(step: PlannedStep) -> bool:
     """Whether `fused_functions` may have the shuffle before this step do its combining."""
     return is_aggregate(step) and bool(verdict_of(step).calls) and verdict_of(step).work < Work.NOT_PLAIN
 
 
-def _hides_partitions(job: Job, name: str, facts: Facts, inner: set[str]) -> bool:
+def _hides_partitions(job: PlannedJob, name: str, facts: Facts, inner: set[str]) -> bool:
     """Whether the bytes that an aggregate reads decide nothing that shows."""
     if facts.partitions_of(job.steps[name]):
         return True

@@ -44,9 +44,9 @@ from mapreduce.interfaces.datasets.running.groundwork import (
 from mapreduce.interfaces.datasets.running.plan_runs import run_plan
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Keep
-from mapreduce.packing.specs.step_inputs import Items, Window
+from mapreduce.own_inputs import Items, Window
 from mapreduce.packing.user_code.pickles import opened
+from mapreduce.planned import Keep
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.none_results import check_returns, holding_none_warnings, none_warnings
 from mapreduce.records.columns.plain_rows import rows_among_pairs

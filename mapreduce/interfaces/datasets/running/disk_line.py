@@ -9,9 +9,9 @@ from math import ceil
 
 from mapreduce.engines.disk_estimate import MARGIN, JobSize, StepSize, assumed_step
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import DEFAULT_REPLICAS, default_partitions, execution_order
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_on_peers, is_remote, is_ring
 from mapreduce.system.plain_text import counted, size_text
 
@@ -20,7 +20,7 @@ __all__ = ["disk_line"]
 ASSUMPTION = "if each step writes as much as it reads"
 
 
-def disk_line(session: Session, job: Job) -> str:
+def disk_line(session: Session, job: PlannedJob) -> str:
     """Estimate the disk that a job needs, from the sizes of its files."""
     inputs = [own for step in job.steps.values() for own in _inputs_of(step)]
     paths = sorted({path for own in inputs for path in own.paths})
@@ -50,7 +50,7 @@ def disk_line(session: Session, job: Job) -> str:
     )
 
 
-def _steps(session: Session, job: Job, sizes: dict[str, int]) -> list[StepSize]:
+def _steps(session: Session, job: PlannedJob, sizes: dict[str, int]) -> list[StepSize]:
     steps: dict[str, StepSize] = {}
     for name in execution_order(job.steps):
         step = job.steps[name]
@@ -63,7 +63,7 @@ def _steps(session: Session, job: Job, sizes: dict[str, int]) -> list[StepSize]:
     return list(steps.values())
 
 
-def _inputs_of(step: Step) -> list[OwnInputs]:
+def _inputs_of(step: PlannedStep) -> list[OwnInputs]:
     readers = step.sides.values() if step.sides else [step]
     return [one.inputs for one in readers if isinstance(one.inputs, OwnInputs)]
 

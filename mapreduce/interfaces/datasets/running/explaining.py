@@ -32,11 +32,12 @@ from mapreduce.interfaces.datasets.running.stored_lines import stored_lines
 from mapreduce.interfaces.datasets.sources.source_nodes import items_node
 from mapreduce.interfaces.datasets.verdicts import Division, verdict_of
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.packing.specs.options import checked
-from mapreduce.packing.specs.step_inputs import OwnInputs, sources_to_plan, splits_of
+from mapreduce.packing.specs.step_inputs import item_starts, sources_to_plan, splits_of
 from mapreduce.packing.specs.whole_tasks import with_division_options
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, MAX_TASKS, default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import without_secrets
 from mapreduce.records.inputs.split_planning import SPLIT_SLOP
 from mapreduce.system.plain_text import size_text
@@ -68,14 +69,16 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
     with work.planning_earlier_jobs():
         lines = _earlier_jobs(session, joins, work, disk=disk)
 
-    def measure(sides: Mapping[str, Step]) -> int:
+    def measure(sides: Mapping[str, PlannedStep]) -> int:
         lines.append(f"job for the number of a join's partitions: {_counted(len(sides), 'step')}")
         for name, side in sides.items():
-            lines.append(f"  {name}: {_input_of(session, Job(steps={name: side}), side)}; stores nothing")
+            lines.append(
+                f"  {name}: {_input_of(session, PlannedJob(steps={name: side}), side)}; stores nothing"
+            )
         return 0
 
-    def weigh(join: Join, side: Step) -> Callable[..., Any]:
-        parts = _input_of(session, Job(steps={join.right: side}), side), _functions(side)
+    def weigh(join: Join, side: PlannedStep) -> Callable[..., Any]:
+        parts = _input_of(session, PlannedJob(steps={join.right: side}), side), _functions(side)
         lines.append("job for the small table of a join: 1 step")
         lines.append(f"  {join.right}: {'; '.join(filter(None, parts))}")
         return iter
@@ -107,7 +110,7 @@ def _jobs(session: Session, node: Node, title: str, *, disk: bool, feeds_job: bo
     return lines
 
 
-def _cache_lines(session: Session, job: Job) -> list[str]:
+def _cache_lines(session: Session, job: PlannedJob) -> list[str]:
     from mapreduce.engines.kept.cached_runs import JobCaches
 
     lines: list[str] = []
@@ -157,7 +160,7 @@ def _doubt(planned: Plan[Flow], work: Groundwork) -> str:
     return ""
 
 
-def _division_lines(session: Session, job: Job) -> dict[str, list[str]]:
+def _division_lines(session: Session, job: PlannedJob) -> dict[str, list[str]]:
     """Say for each step whether its tasks can be divided, or why not."""
     if session.options.get("inline"):  # there is no other process to share with
         return {}
@@ -174,11 +177,11 @@ def _division_lines(session: Session, job: Job) -> dict[str, list[str]]:
     return lines
 
 
-def _has_task_per_item(job: Job, step: Step) -> bool:
+def _has_task_per_item(job: PlannedJob, step: PlannedStep) -> bool:
     own = step.inputs
     if not isinstance(own, OwnInputs) or own.items is None:
         return False
-    return 0 < len(own.items.values) == len(own.items.starts(job))
+    return 0 < len(own.items.values) == len(item_starts(own.items, job))
 
 
 def _division_text(session: Session, division: Division) -> str:
@@ -194,20 +197,20 @@ def _division_text(session: Session, division: Division) -> str:
     return "can be divided"
 
 
-def _functions(step: Step) -> str:
+def _functions(step: PlannedStep) -> str:
     return ", ".join(
         f"{stage.call} with cache {stage.cached.name!r}" if stage.cached else str(stage.call)
         for stage in stages_of(step)
     )
 
 
-def _does(step: Step, description: str) -> list[str]:
+def _does(step: PlannedStep, description: str) -> list[str]:
     """Name the functions of a step, its shuffle, and what follows in its reduce tasks."""
     following = _functions(step.then) if step.then else ""
     return [", ".join(filter(None, (_functions(step), description))), following and f"then {following}"]
 
 
-def _reads(session: Session, job: Job, step: Step) -> list[str]:
+def _reads(session: Session, job: PlannedJob, step: PlannedStep) -> list[str]:
     """Describe each input of a step."""
     if not step.sides:
         return [_input_of(session, job, step)]
@@ -220,7 +223,7 @@ def _reads(session: Session, job: Job, step: Step) -> list[str]:
     return parts
 
 
-def _remarks(step: Step, *, has_earlier_jobs: bool) -> list[str]:
+def _remarks(step: PlannedStep, *, has_earlier_jobs: bool) -> list[str]:
     """Say how a step's output is cut and kept."""
     remarks = []
     if step.may_merge:
@@ -238,7 +241,7 @@ def _remarks(step: Step, *, has_earlier_jobs: bool) -> list[str]:
     return remarks
 
 
-def _input_of(session: Session, job: Job, step: Step) -> str:
+def _input_of(session: Session, job: PlannedJob, step: PlannedStep) -> str:
     own = step.inputs
     if not isinstance(own, OwnInputs):
         return f"reads {', '.join(step.after)}" if step.after else ""
@@ -246,7 +249,7 @@ def _input_of(session: Session, job: Job, step: Step) -> str:
         return "reads the rows of an earlier job"
     if own.items is not None:
         count = len(own.items.values)
-        tasks = len(step.slices.slices if step.slices else own.items.starts(job))
+        tasks = len(step.slices.slices if step.slices else item_starts(own.items, job))
         return f"reads {_counted(count, 'item')} in {_counted(tasks, 'task')}"
     shown = ", ".join(map(without_secrets, own.paths[:SHOWN_PATHS])) + (
         ", …" if own.paths[SHOWN_PATHS:] else ""

@@ -58,8 +58,8 @@ from mapreduce.interfaces.datasets.running.plan_runs import measured_bytes, run_
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
 from mapreduce.interfaces.datasets.running.second_actions import note_complete, warn_of_repeats
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Keep, Step
-from mapreduce.packing.specs.step_inputs import Window
+from mapreduce.own_inputs import Window
+from mapreduce.planned import Keep, PlannedStep
 from mapreduce.records import readers
 from mapreduce.reports.report.result import Result
 from mapreduce.system.work_directory import WorkDirectory
@@ -235,7 +235,7 @@ class Groundwork:
     def compiler(self, window: Window | None = None) -> Compiler:
         """Return a compiler that reads what the session has kept instead of computing it."""
 
-        def kept_step(node: Kept) -> Step | None:
+        def kept_step(node: Kept) -> PlannedStep | None:
             kept = self._session.kept  # its modules take long to import
             return kept.step(node.keep.id) if is_kept(kept, node) else None
 

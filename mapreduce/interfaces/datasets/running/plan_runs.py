@@ -14,7 +14,7 @@ from mapreduce.errors import BadValue
 from mapreduce.interfaces.datasets.chains import Chain, pairs_of_block
 from mapreduce.interfaces.datasets.planning import Plan
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import STORED_BYTES_COUNTER, Job, Step
+from mapreduce.planned import STORED_BYTES_COUNTER, PlannedJob, PlannedStep
 from mapreduce.records.values.pickled import pickling
 from mapreduce.reports.report.result import Result
 from mapreduce.slices import SplitsChanged
@@ -45,21 +45,21 @@ def run_plan(session: Session, planned: Plan[Any], **further: Any) -> Result:
     return session.run(planned.unsliced, **options)
 
 
-def measured_bytes(session: Session, sides: Mapping[str, Step]) -> int:
+def measured_bytes(session: Session, sides: Mapping[str, PlannedStep]) -> int:
     """Run steps without storing their parts; return how many bytes those would have."""
     steps = {name: replace(step, only_measures=True) for name, step in sides.items()}
-    end = Step(mapper=Chain(), after=tuple(steps))  # it has no tasks
-    with session.run(Job(steps={**steps, "measure": end}, side_files=session.side_files)) as result:
+    end = PlannedStep(mapper=Chain(), after=tuple(steps))  # it has no tasks
+    with session.run(PlannedJob(steps={**steps, "measure": end}, side_files=session.side_files)) as result:
         return result.counters.get(STORED_BYTES_COUNTER, 0)
 
 
-def weighed_table(session: Session, join: Join, right: Step) -> SmallTable | None:
+def weighed_table(session: Session, join: Join, right: PlannedStep) -> SmallTable | None:
     """Run the right step of a join; return its rows if they are small."""
     from mapreduce.interfaces.datasets.small_tables import MAX_ROWS, small_table
 
     if isinstance(right.mapper, Chain):  # with so many rows, one task has shown that they are not
         right = replace(right, mapper=replace(right.mapper, limit=MAX_ROWS + 1))
-    with session.run(Job(steps={join.right: right}, side_files=session.side_files)) as result:
+    with session.run(PlannedJob(steps={join.right: right}, side_files=session.side_files)) as result:
         rows = (row for block in result._blocks() for _, row in pairs_of_block(*block))
         try:
             with pickling(None):

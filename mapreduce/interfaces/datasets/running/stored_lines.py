@@ -13,13 +13,13 @@ from mapreduce.interfaces.datasets.rules.join_partitions import can_merge, file_
 from mapreduce.interfaces.datasets.rules.plain_functions import Work
 from mapreduce.interfaces.datasets.rules.step_graph import is_aggregate, joins_of, readers_of, stages_of
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
 from mapreduce.plan import default_partitions
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["stored_lines"]
 
 
-def stored_lines(job: Job, facts: Facts) -> dict[str, list[str]]:
+def stored_lines(job: PlannedJob, facts: Facts) -> dict[str, list[str]]:
     """Return the lines of each join."""
     lines = {}
     for name in joins_of(job):
@@ -31,11 +31,11 @@ def stored_lines(job: Job, facts: Facts) -> dict[str, list[str]]:
     return lines
 
 
-def _only_maps(step: Step) -> bool:
+def _only_maps(step: PlannedStep) -> bool:
     return step.map_only and not step.keep
 
 
-def _why_table(job: Job, name: str, table: str, facts: Facts) -> str:
+def _why_table(job: PlannedJob, name: str, table: str, facts: Facts) -> str:
     step = job.steps[table]
     both = [job.steps[one] for one in job.steps[name].after]
     if facts.has_fixed_steps(job):
@@ -58,7 +58,7 @@ def _why_table(job: Job, name: str, table: str, facts: Facts) -> str:
     return "the other table needs tasks of its own, or its tasks could not tell the tables by their files"
 
 
-def _why_rows(job: Job, name: str, facts: Facts) -> str:
+def _why_rows(job: PlannedJob, name: str, facts: Facts) -> str:
     """Return "" if they are the result, or if the join's tasks run what follows."""
     readers = readers_of(job)[name]
     if job.steps[name].then or not readers:
@@ -77,7 +77,7 @@ def _why_rows(job: Job, name: str, facts: Facts) -> str:
     return f"{_verbs(step)} runs in the map tasks of {readers[0]}"
 
 
-def _verbs(step: Step) -> str:
+def _verbs(step: PlannedStep) -> str:
     return (
         ", ".join(map(str, verdict_of(step).calls or [stage.call for stage in stages_of(step)]))
         or "its reader"

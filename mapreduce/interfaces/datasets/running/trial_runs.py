@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.rules.step_graph import stages_of
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.reports.report.result import Result
 
 __all__ = ["trial_results"]
@@ -24,7 +24,7 @@ SEARCHED_RECORDS = 100_000  # a filter may drop many before the next one reaches
 UNCACHED_RECORDS = 10_000
 
 
-def trial_results(session: Session, job: Job, count: int) -> Iterator[Result]:
+def trial_results(session: Session, job: PlannedJob, count: int) -> Iterator[Result]:
     """Yield ever longer beginnings of the result of a job of maps, until no more rows reach its caches."""
     stages = [stage for step in job.steps.values() for stage in stages_of(step)]
     by_row = (
@@ -50,7 +50,7 @@ def trial_results(session: Session, job: Job, count: int) -> Iterator[Result]:
         count *= 2 if passed > before else 4
 
 
-def _uncached_results(session: Session, job: Job, count: int) -> Iterator[Result]:
+def _uncached_results(session: Session, job: PlannedJob, count: int) -> Iterator[Result]:
     while True:
         result = session.run(job, limit=count)
         attempts = result.trace().attempts
@@ -61,11 +61,11 @@ def _uncached_results(session: Session, job: Job, count: int) -> Iterator[Result
         count *= 4
 
 
-def _is_costly(step: Step) -> bool:
+def _is_costly(step: PlannedStep) -> bool:
     return step.has_caches or any(stage.call.overlap for stage in stages_of(step))
 
 
-def _stops_by_itself(session: Session, job: Job) -> bool:
+def _stops_by_itself(session: Session, job: PlannedJob) -> bool:
     mappers = [step.mapper for step in job.steps.values() if _is_costly(step)]
     skips = session.options.get("on_bad_record") not in (None, "fail")
     return not skips and all(isinstance(one, Chain) and one.limit is not None for one in mappers)

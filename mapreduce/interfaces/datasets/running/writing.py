@@ -45,8 +45,8 @@ from mapreduce.interfaces.datasets.running.rechecking import freeze_overwritten_
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
 from mapreduce.interfaces.datasets.sources.table_files import types_recorded_in, warn_of_slips
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Keep
 from mapreduce.packing.specs.options import checked
+from mapreduce.planned import Keep
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.inputs.local_files import with_home
 from mapreduce.records.inputs.names import (

@@ -13,7 +13,7 @@ from typing import Any
 from mapreduce.interfaces.datasets import verb_functions
 from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_shared_url
 
 __all__ = [
@@ -29,7 +29,7 @@ __all__ = [
 _FORMATS_OF_SINGLE_ROWS = ("lines", "text", "msgpack")
 
 
-def chain_of(step: Step) -> Chain | None:
+def chain_of(step: PlannedStep) -> Chain | None:
     """Return a step's functions, if they take Python rows and read all of them."""
     mapper = step.mapper.chain if isinstance(step.mapper, RecordChain) else step.mapper
     return mapper if isinstance(mapper, Chain) and mapper.limit is None else None
@@ -53,7 +53,7 @@ def sliceable_stages(stages: Sequence[Stage]) -> tuple[int, int]:
     return len(stages), multiple
 
 
-def maps_single_rows(step: Step) -> bool:
+def maps_single_rows(step: PlannedStep) -> bool:
     """Whether a step's mapper gives Python rows, and passes each by itself to its functions."""
     chain = chain_of(step)
     return chain is not None and not step.uses_tables and chain.takes_single_rows
@@ -75,7 +75,7 @@ def files_can_be_appended(options: Mapping[str, Any]) -> bool:
     return options.get("out_format") in _FORMATS_OF_SINGLE_ROWS
 
 
-def output_hides_borders(job: Job, name: str, *, is_written: bool) -> bool:
+def output_hides_borders(job: PlannedJob, name: str, *, is_written: bool) -> bool:
     """Whether the result is the same however the rows of a step's mapper are divided among tasks."""
     step = job.steps[name]
     if not step.map_only:
@@ -85,7 +85,7 @@ def output_hides_borders(job: Job, name: str, *, is_written: bool) -> bool:
     return not step.uses_tables and parts_are_unseen(job, name, is_written=is_written)
 
 
-def parts_are_unseen(job: Job, name: str, *, is_written: bool) -> bool:
+def parts_are_unseen(job: PlannedJob, name: str, *, is_written: bool) -> bool:
     """Whether a step's rows only pass through functions of single rows, and then go to the client.
 
     A later shuffle would count: its partitions and samples follow from the parts that it reads.

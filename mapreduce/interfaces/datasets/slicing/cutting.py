@@ -28,13 +28,13 @@ from dataclasses import replace
 
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["first_inputs", "may_be_cut", "with_small_splits", "with_whole_files"]
 
 
-def may_be_cut(step: Step, own: OwnInputs, divisible: bool | None) -> bool:
+def may_be_cut(step: PlannedStep, own: OwnInputs, divisible: bool | None) -> bool:
     """Whether the mapper of a first step may get less than a split. `divisible` is the session's."""
     if False in (divisible, step.divisible):
         return False
@@ -43,7 +43,7 @@ def may_be_cut(step: Step, own: OwnInputs, divisible: bool | None) -> bool:
     return divisible or not verdict_of(step).needs_whole_splits
 
 
-def with_whole_files(steps: Mapping[str, Step]) -> dict[str, Step]:
+def with_whole_files(steps: Mapping[str, PlannedStep]) -> dict[str, PlannedStep]:
     """Return a job's steps, each after those that it reads, with the decision for each input."""
     decided = dict(steps)
     for name, step in steps.items():
@@ -53,7 +53,7 @@ def with_whole_files(steps: Mapping[str, Step]) -> dict[str, Step]:
     return decided
 
 
-def with_small_splits(job: Job, divisible: bool | None) -> Job:
+def with_small_splits(job: PlannedJob, divisible: bool | None) -> PlannedJob:
     """Let files be cut after all, in a job that writes no output, if no function needs earlier rows."""
     changed = {}
     for name, step in job.steps.items():
@@ -69,7 +69,7 @@ def with_small_splits(job: Job, divisible: bool | None) -> Job:
 
 
 def first_inputs(
-    steps: Mapping[str, Step], last: str, earlier: Mapping[str, Sequence[OwnInputs]]
+    steps: Mapping[str, PlannedStep], last: str, earlier: Mapping[str, Sequence[OwnInputs]]
 ) -> tuple[OwnInputs, ...]:
     """Return the inputs whose splits have become the parts of a step, without a shuffle on the way."""
     found: dict[int, OwnInputs] = {}
@@ -85,7 +85,7 @@ def first_inputs(
     return tuple(found.values())
 
 
-def _decided(steps: Mapping[str, Step], first: str, own: OwnInputs) -> dict[str, Step]:
+def _decided(steps: Mapping[str, PlannedStep], first: str, own: OwnInputs) -> dict[str, PlannedStep]:
     """Return the steps that change for the files of one first step."""
     if own.whole_files is False:
         return {}
@@ -106,7 +106,7 @@ def _decided(steps: Mapping[str, Step], first: str, own: OwnInputs) -> dict[str,
     return changed
 
 
-def _readers_of_parts(steps: Mapping[str, Step], source: str) -> list[str]:
+def _readers_of_parts(steps: Mapping[str, PlannedStep], source: str) -> list[str]:
     """Return the steps whose mappers get the rows of a step before any further shuffle."""
     unshuffled = {source}
     found = []

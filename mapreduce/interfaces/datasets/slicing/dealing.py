@@ -35,8 +35,10 @@ from mapreduce.interfaces.datasets.row_loops import count_dropped
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verb_functions import labelled, task_number
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Step, identity
-from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, OwnInputs
+from mapreduce.job import identity
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
+from mapreduce.planned import PlannedStep
 from mapreduce.records.values.keeping import keep, refusing
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.stored_by_name import stored_by_name
@@ -52,7 +54,7 @@ Mark = tuple[tuple[int, ...], None]
 _STORED_AS_IT_IS = ("rows", "located")
 
 
-def can_deal(step: Step) -> bool:
+def can_deal(step: PlannedStep) -> bool:
     """Whether a step ends with its only function of the user's, and that gets all rows."""
     chain = borders.chain_of(step)
     if chain is None or step.slices or not step.map_only or verdict_of(step).asks_for_task:
@@ -63,7 +65,9 @@ def can_deal(step: Step) -> bool:
     return last.takes_single_rows or bool(last.call.overlap)
 
 
-def dealt(name: str, step: Step, shares: int, tasks: int | None, workers: int | None) -> dict[str, Step]:
+def dealt(
+    name: str, step: PlannedStep, shares: int, tasks: int | None, workers: int | None
+) -> dict[str, PlannedStep]:
     """Return the steps that replace one which `can_deal`.
 
     Args:
@@ -80,7 +84,7 @@ def dealt(name: str, step: Step, shares: int, tasks: int | None, workers: int | 
     inputs = step.inputs
     # Where the number of tasks is known, each has a partition anyway.
     dealing = _ours("fold", partial(_packed_rows, shares, not tasks), "deal")
-    moving = Step(
+    moving = PlannedStep(
         reducer=identity, partitioner=_partition_of, concurrency=workers, exact_rows=step.exact_rows
     )
     rows = replace(
@@ -130,7 +134,7 @@ def _ours(method: str, function: Callable[[Any], Any], label: str) -> Stage:
     return Stage(Call(method, function, label=label, is_ours=True))
 
 
-def _skipping(step: Step) -> Step:
+def _skipping(step: PlannedStep) -> PlannedStep:
     assert isinstance(step.mapper, Chain)
     return replace(step, mapper=step.mapper.__per_record__()) if step.skip_limit else step
 

@@ -53,10 +53,12 @@ from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step, batch_kind
+from mapreduce.job import batch_kind
+from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.given_records import written_items
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
+from mapreduce.packing.specs.step_inputs import item_starts
 from mapreduce.plan import BYTES_PER_PARTITION, SAMPLE_SPLITS
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.slices import KeyRanges
 
@@ -71,7 +73,7 @@ MAX_MAP_TASKS = SAMPLE_SPLITS
 TINY_BYTES = BYTES_PER_PARTITION // 16
 
 
-def with_key_ranges(session: Session, job: Job, options: Mapping[str, Any]) -> Job:
+def with_key_ranges(session: Session, job: PlannedJob, options: Mapping[str, Any]) -> PlannedJob:
     """Return a job with the same output, whose reduce tasks follow what its functions yield.
 
     Args:
@@ -84,7 +86,11 @@ def with_key_ranges(session: Session, job: Job, options: Mapping[str, Any]) -> J
         return job
     ((name, step),) = job.steps.items()
     items = step.inputs.items if isinstance(step.inputs, OwnInputs) else None
-    if items is None or not MIN_SHARERS <= len(items.starts(job)) <= MAX_MAP_TASKS or not _may_grow(step):
+    if (
+        items is None
+        or not MIN_SHARERS <= len(item_starts(items, job)) <= MAX_MAP_TASKS
+        or not _may_grow(step)
+    ):
         return job
     if session.engine.peers_for_ranges() < MIN_SHARERS or _shows_ranges(step) or not _are_tiny(items, job):
         return job
@@ -97,7 +103,7 @@ def with_key_ranges(session: Session, job: Job, options: Mapping[str, Any]) -> J
     return replace(job, steps={rows_name: rows, name: shuffle})
 
 
-def _may_grow(step: Step) -> bool:
+def _may_grow(step: PlannedStep) -> bool:
     """Whether a step shuffles all that a user's `flat_map` yields into default partitions."""
     chain = borders.chain_of(step)
     if chain is None or step.map_only or step.partitions or step.combiner is not None:
@@ -105,7 +111,7 @@ def _may_grow(step: Step) -> bool:
     return any(stage.call.method == "flat_map" and not stage.call.is_ours for stage in chain.stages)
 
 
-def _shows_ranges(step: Step) -> bool:
+def _shows_ranges(step: PlannedStep) -> bool:
     """Whether a function or a format could tell that a step has other tasks. Unknown means yes."""
     if step.keep or callable(step.partitioner) or batch_kind(step.reducer):
         return True
@@ -116,11 +122,11 @@ def _shows_ranges(step: Step) -> bool:
     return verdict_of(step).reduce_tasks_have_state
 
 
-def _are_tiny(items: Items, job: Job) -> bool:
+def _are_tiny(items: Items, job: PlannedJob) -> bool:
     """Pickle the items as their tasks get them: an object that all items share counts once for each task."""
     pickles = _TinyFile()
     try:
-        for start, stop in pairwise([*items.starts(job), len(items.values)]):
+        for start, stop in pairwise([*item_starts(items, job), len(items.values)]):
             written_items(items.values, start, stop, "", pickles, here=False)
     except (BufferError, InputError):  # the job reports an item that cannot be pickled
         return False

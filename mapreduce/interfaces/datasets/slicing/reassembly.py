@@ -22,8 +22,8 @@ from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verb_functions import each_value, key_as_partition
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Step
 from mapreduce.plan import Split, default_partitions
+from mapreduce.planned import PlannedStep
 from mapreduce.slices import Layout, Slice
 from mapreduce.tasks.attempts.slice_records import unpacked
 
@@ -34,7 +34,7 @@ UNCOMBINED_BYTES_PER_SLOT = 256 << 10
 
 
 def can_reassemble(
-    session: Session, step: Step, folds: Sequence[Stage], splits: Sequence[Split], slots: int
+    session: Session, step: PlannedStep, folds: Sequence[Stage], splits: Sequence[Split], slots: int
 ) -> bool:
     """Whether reassembly gives a step's own result, at a bearable cost. Items have no `splits`."""
     if step.map_only and not folds and not step.uses_tables:  # the second step only passes the rows on
@@ -51,15 +51,15 @@ def can_reassemble(
 
 
 def with_reassembly(
-    session: Session, name: str, step: Step, splits: Sequence[Split], slices: Sequence[Slice]
-) -> dict[str, Step]:
+    session: Session, name: str, step: PlannedStep, splits: Sequence[Split], slices: Sequence[Slice]
+) -> dict[str, PlannedStep]:
     """Return the two steps that replace this one."""
     if not (step.map_only or step.partitions or session.options.get("partitions")):
         # The default follows from the bytes that a step reads, and the second step reads other bytes.
         input_bytes = sum(split.size_bytes for split in splits)
         step = replace(step, partitions=default_partitions(input_bytes, step.width))
     first_mapper, second_mapper = _mappers(step)
-    first = Step(
+    first = PlannedStep(
         mapper=first_mapper,
         reducer=each_value,
         partitioner=key_as_partition,
@@ -83,7 +83,7 @@ def with_reassembly(
     return {first_name: first, name: replace(second, mapper=second_mapper, after=(first_name,))}
 
 
-def _mappers(step: Step) -> tuple[Any, Chain]:
+def _mappers(step: PlannedStep) -> tuple[Any, Chain]:
     """Cut a step's mapper before its first fold. Whichever half has the last stage shapes the output."""
     chain = borders.chain_of(step)
     assert chain is not None

@@ -33,10 +33,11 @@ from mapreduce.interfaces.datasets.slicing.sizing import (
 )
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.packing.specs.bounds import MAX_STEPS
-from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, OwnInputs, splits_of
+from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, item_starts, splits_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, LAUNCH_VARIABLE, Split
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.readers import Text
 from mapreduce.slices import Layout, Slice
 
@@ -53,7 +54,7 @@ BUSY_SHARE_BEFORE_REASSEMBLY = 0.6
 _OWN_SPLITS = ("split_bytes", "encoding", "errors")
 
 
-def sliced(session: Session, job: Job, *, is_written: bool, may_append: bool = False) -> Job:
+def sliced(session: Session, job: PlannedJob, *, is_written: bool, may_append: bool = False) -> PlannedJob:
     """Return a job with the same result, whose functions of rows have tasks for all slots.
 
     Args:
@@ -64,7 +65,7 @@ def sliced(session: Session, job: Job, *, is_written: bool, may_append: bool = F
     if not slots:
         return job
     demand = Demand(slots=slots, busy_share=BUSY_SHARE)
-    steps: dict[str, Step] = {}
+    steps: dict[str, PlannedStep] = {}
     with_hidden_borders: set[str] = set()  # these steps' parts may follow from the slots
     for name, step in job.steps.items():
         if step.after and with_hidden_borders.issuperset(step.after):
@@ -87,7 +88,7 @@ def sliced(session: Session, job: Job, *, is_written: bool, may_append: bool = F
     return replace(job, steps=steps)
 
 
-def has_fixed_tasks(session: Session, job: Job) -> bool:
+def has_fixed_tasks(session: Session, job: PlannedJob) -> bool:
     """Whether a named keep reuses the job's tasks, or the session chooses them."""
     has_named_keep = any(
         step.keep and step.keep.name and not step.keep.is_done for step in job.steps.values()
@@ -95,7 +96,7 @@ def has_fixed_tasks(session: Session, job: Job) -> bool:
     return has_named_keep or LAUNCH_VARIABLE in os.environ or any(map(session.options.get, _OWN_SPLITS))
 
 
-def _slots_to_fill(session: Session, job: Job) -> int:
+def _slots_to_fill(session: Session, job: PlannedJob) -> int:
     """Return for how many slots a job needs tasks; 0 if it stays as it is."""
     if has_fixed_tasks(session, job):
         return 0
@@ -106,22 +107,22 @@ def _slots_to_fill(session: Session, job: Job) -> int:
     return slots if slots >= MIN_SLOTS else 0
 
 
-def _spreads_rows(step: Step) -> bool:
+def _spreads_rows(step: PlannedStep) -> bool:
     """Whether a step cuts its output into pieces, so that the next step has several tasks."""
     return step.pieces == SPREAD_TASKS
 
 
-def _has_waiting_readers(job: Job, name: str) -> bool:
+def _has_waiting_readers(job: PlannedJob, name: str) -> bool:
     """Whether a step's rows go to calls that overlap, which need few tasks."""
     readers = (step for step in job.steps.values() if name in step.after)
     return any(stage.call.overlap for step in readers for stage in dataset_stages(step.mapper))
 
 
-def _with_pieces_for(step: Step, demand: Demand) -> Step:
+def _with_pieces_for(step: PlannedStep, demand: Demand) -> PlannedStep:
     return replace(step, pieces=demand.tasks) if demand.slots > SPREAD_TASKS else step
 
 
-def _with_marked_sides(session: Session, step: Step) -> Step:
+def _with_marked_sides(session: Session, step: PlannedStep) -> PlannedStep:
     """Set `is_sliceable` on the tables that a join reads itself. With one slot, they get no slices."""
     if not step.sides:
         return step
@@ -135,7 +136,7 @@ def _with_marked_sides(session: Session, step: Step) -> Step:
     return replace(step, sides=sides)
 
 
-def _may_be_sliced(step: Step) -> bool:
+def _may_be_sliced(step: PlannedStep) -> bool:
     """Whether a step reads input with a user's function of rows, and the user has left its tasks to us."""
     inputs = step.inputs
     chain = borders.chain_of(step)
@@ -152,7 +153,7 @@ def _may_be_sliced(step: Step) -> bool:
     return may_be_slow and all(map(borders.takes_whole_task, chain.stages[count:]))
 
 
-def _can_append(session: Session, job: Job, name: str) -> bool:
+def _can_append(session: Session, job: PlannedJob, name: str) -> bool:
     """Whether a step writes the job's output row by row, on a ring."""
     step = job.steps[name]
     writes_rows = name == job.last_step and step.map_only and not (step.uses_tables or step.keep)
@@ -160,8 +161,8 @@ def _can_append(session: Session, job: Job, name: str) -> bool:
 
 
 def _sliced_step(
-    session: Session, name: str, step: Step, demand: Demand, *, hides_borders: bool, appends: bool
-) -> dict[str, Step]:
+    session: Session, name: str, step: PlannedStep, demand: Demand, *, hides_borders: bool, appends: bool
+) -> dict[str, PlannedStep]:
     """Return the one or two steps that replace a step which `_may_be_sliced`.
 
     Args:
@@ -208,8 +209,8 @@ def _sliced_step(
 
 
 def _aligned_if_unseen(
-    session: Session, step: Step, inputs: OwnInputs, demand: Demand
-) -> tuple[Step, OwnInputs]:
+    session: Session, step: PlannedStep, inputs: OwnInputs, demand: Demand
+) -> tuple[PlannedStep, OwnInputs]:
     """Let splits follow the ring's runs of blocks, unless parts or batches would show where they begin."""
     if step.map_only or demand.multiple != 1 or session.engine.peers_for_ranges() < MIN_PEERS_TO_ALIGN:
         return step, inputs
@@ -218,7 +219,7 @@ def _aligned_if_unseen(
 
 
 def _splits_and_slices(
-    session: Session, step: Step, inputs: OwnInputs, demand: Demand
+    session: Session, step: PlannedStep, inputs: OwnInputs, demand: Demand
 ) -> tuple[tuple[Split, ...], list[Slice]] | None:
     """Return a step's splits and their slices; None if no number of slots would get slices.
 
@@ -226,9 +227,9 @@ def _splits_and_slices(
     """
     wants_slices = demand.slots >= MIN_SLOTS
     try:
-        alone = Job(steps={"first": step})
+        alone = PlannedJob(steps={"first": step})
         if inputs.items is not None:
-            starts = inputs.items.starts(alone)
+            starts = item_starts(inputs.items, alone)
             counts = [stop - start for start, stop in pairwise([*starts, len(inputs.items.values)])]
             return (), slices_of_items(counts, demand) if wants_slices else []
         with session.engine.sources(inputs.paths, hidden=bool(session.options.get("hidden"))) as sources:

@@ -28,8 +28,9 @@ from mapreduce.interfaces.datasets.chains import Chain, RecordChain, TableChain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.verb_functions import key_as_partition
 from mapreduce.interfaces.datasets.verdicts import verdict_of
-from mapreduce.job import Step
-from mapreduce.packing.specs.step_inputs import OwnInputs, own_inputs
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.packing.specs.step_inputs import own_inputs
+from mapreduce.planned import PlannedStep
 from mapreduce.system.warning_lines import warn
 
 __all__ = ["with_state_warnings"]
@@ -45,8 +46,8 @@ _OF_OTHER_ROWS = (
 
 
 def with_state_warnings(
-    steps: Mapping[str, Step], earlier: Mapping[str, Sequence[OwnInputs]], *, is_divisible: bool
-) -> dict[str, Step]:
+    steps: Mapping[str, PlannedStep], earlier: Mapping[str, Sequence[OwnInputs]], *, is_divisible: bool
+) -> dict[str, PlannedStep]:
     """Return a job's steps, in which the functions with state are marked.
 
     Args:
@@ -68,7 +69,7 @@ def with_state_warnings(
     return marked
 
 
-def _remedies(steps: Mapping[str, Step], earlier: Mapping[str, Sequence[OwnInputs]]) -> dict[str, str]:
+def _remedies(steps: Mapping[str, PlannedStep], earlier: Mapping[str, Sequence[OwnInputs]]) -> dict[str, str]:
     """Return for each step how the user can choose its tasks; "" if they have."""
     remedies = {}
     behind: dict[str, str] = {}  # the same for a step that reads this one

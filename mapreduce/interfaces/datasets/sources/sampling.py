@@ -36,9 +36,9 @@ from mapreduce.interfaces.datasets.sources.sample_positions import (
 )
 from mapreduce.interfaces.datasets.sources.sampled_damage import SampledDamage
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.job import Job, Step
-from mapreduce.packing.specs.step_inputs import OwnInputs
+from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.plain_rows import MAX_COLUMNS
 from mapreduce.records.inputs.damage import ignoring_damage, is_damage
 from mapreduce.records.inputs.names import is_remote, is_url, shown
@@ -282,12 +282,12 @@ class _TableSample:
 
     def read_on_peers(self, session: Session, paths: tuple[str, ...]) -> None:
         self._has_all_rows = False
-        step = Step(
+        step = PlannedStep(
             mapper=Chain(gives="located", limit=ROWS_PER_FILE_ON_PEERS),
             reader=_untyped(self._reader),
             inputs=OwnInputs(paths=paths, split_bytes=_WHOLE_FILE_BYTES, is_sample=True),
         )
-        job = Job(steps={"sample": step})
+        job = PlannedJob(steps={"sample": step})
         try:
             # A job that skips bad rows maps them one by one, and so cannot stop early.
             result = session.run(job, on_bad_record="fail")

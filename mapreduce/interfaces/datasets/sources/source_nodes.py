@@ -14,9 +14,9 @@ from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.columns.of_sources import columns_of_items, columns_of_reader
 from mapreduce.interfaces.datasets.logical.nodes import Read
-from mapreduce.job import Step
 from mapreduce.job_checks import check_step
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
+from mapreduce.own_inputs import Items, OwnInputs
+from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.table import is_table
@@ -40,7 +40,7 @@ def files_node(inputs: Any, reader: Any, split_bytes: int | None, whole_files: b
         raise InputError("read: name at least one input")
     if reader is None and all(map(_is_local_parquet, paths)):
         reader = readers.Parquet()
-    check_step("read", Step(mapper=Chain(), reader=reader))
+    check_step("read", PlannedStep(mapper=Chain(), reader=reader))
     given = OwnInputs(
         paths=paths,
         split_bytes=split_bytes or 0,

@@ -16,7 +16,6 @@ from enum import Enum
 from functools import cached_property
 from types import FunctionType
 
-from mapreduce.job import Job
 from mapreduce.packing.user_code.changed_globals import Globals, changed_globals, sendable
 from mapreduce.packing.user_code.state.definitions import module_of
 from mapreduce.packing.user_code.state.library_changes import Change, assigned_values, changes_in_libraries
@@ -33,6 +32,7 @@ from mapreduce.packing.user_code.state.reach import (
     reach,
 )
 from mapreduce.packing.user_code.state.seeding import seeds_generators
+from mapreduce.planned import PlannedJob
 
 __all__ = ["Capture", "JobWalk", "capture_of"]
 
@@ -55,7 +55,7 @@ class Capture:
     found: Reach
     file: str | None = None
     is_new: bool = False
-    job: Job | None = None
+    job: PlannedJob | None = None
     is_sent: bool = False
     row_classes: Sequence[type] = ()
     copied_generators: Sequence[str] = ()
@@ -118,7 +118,7 @@ class JobWalk:
         file, is_new: See `changed_globals`.
     """
 
-    def __init__(self, job: Job, records: Sequence[object], *, file: str | None, is_new: bool) -> None:
+    def __init__(self, job: PlannedJob, records: Sequence[object], *, file: str | None, is_new: bool) -> None:
         self._walk = Walk(most_copied=MAX_SEARCHED_ITEMS)
         found = self._walk.run([("", job.without_inputs())])
         # Before the items are walked: each of them may well have a generator of its own.

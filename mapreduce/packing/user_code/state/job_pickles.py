@@ -14,7 +14,6 @@ from importlib import import_module
 from operator import getitem
 from typing import Any
 
-from mapreduce.job import Job
 from mapreduce.packing.user_code.by_reference import packed_value
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.revised import updating
@@ -26,6 +25,7 @@ from mapreduce.packing.user_code.state.library_settings import setting_calls
 from mapreduce.packing.user_code.state.module_sources import source_of
 from mapreduce.packing.user_code.state.reach import Reach
 from mapreduce.packing.user_code.state.seeding import reseeding_call
+from mapreduce.planned import PlannedJob
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
@@ -85,7 +85,9 @@ class UnpicklableVariable(TypeError):
         self.remedy = remedy
 
 
-def pickled_with_capture(job: Job, records: Sequence[object], *, file: str | None, is_new: bool) -> bytes:
+def pickled_with_capture(
+    job: PlannedJob, records: Sequence[object], *, file: str | None, is_new: bool
+) -> bytes:
     """Return the pickle of a job, and warn of what stays behind. The arguments are those of `JobWalk`.
 
     Raises:
@@ -134,13 +136,13 @@ def note_unopened(error: Exception, capture: Capture) -> None:
         error.add_note(f"workers cannot rebuild {' and '.join(culprits)}; {_CLASS_EXAMPLE}")
 
 
-def general_remedy(job: Job) -> str:
+def general_remedy(job: PlannedJob) -> str:
     """Say how workers get their own of what cannot be pickled, whatever the script looks like."""
     runs_calls = any(getattr(step.mapper, "runs_calls", False) for step in job.steps.values())
     return _OF_POOLS if runs_calls else _CLASS_EXAMPLE
 
 
-def _pickled_with_names(job: Job, walk: JobWalk, met: list[object], named: dict[int, Any]) -> bytes:
+def _pickled_with_names(job: PlannedJob, walk: JobWalk, met: list[object], named: dict[int, Any]) -> bytes:
     """Pickle a job that holds what cannot be pickled. Add to `named` what workers take from a module."""
     from mapreduce.packing.user_code.state import unpicklable
     from mapreduce.packing.user_code.state.client_modules import edits_for_module
@@ -178,7 +180,7 @@ def _summary(capture: Capture) -> object:
     return set(capture.globals.values), set(capture.settings.values), capture.seeds
 
 
-def _pickled(job: Job, capture: Capture, met: list[object] | None, named: dict[int, Any]) -> bytes:
+def _pickled(job: PlannedJob, capture: Capture, met: list[object] | None, named: dict[int, Any]) -> bytes:
     found = capture.found
     values = sorted(capture.globals.values.items())
     settings = setting_calls(capture.settings.values)
@@ -201,7 +203,7 @@ def _pickled(job: Job, capture: Capture, met: list[object] | None, named: dict[i
     return packed_value(content, met, _sentinels(found) | named)
 
 
-def _with_empty_names(job: Job, found: Reach) -> Job:
+def _with_empty_names(job: PlannedJob, found: Reach) -> PlannedJob:
     """An empty container is a sign of state, but a worker looks for such signs only after its calls."""
     containers = (one for one in found.named if one.role and type(one.value) in _CONTAINERS)
     names = tuple(sorted({one.name for one in containers if not one.value}))

@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from mapreduce.extensions.calls.call_mapper import Batch
 from mapreduce.extensions.calls.call_notices import is_hidden_progress
 from mapreduce.interfaces.sessions.job_ownership import owning
-from mapreduce.job import Job
+from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.options import RunOptions, checked
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
 from mapreduce.plan import CARRIER_LABEL, CARRIER_STEP, DEFAULT_REPLICAS, LAUNCH_VARIABLE
+from mapreduce.planned import PlannedJob
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.warning_lines import DelayLine, is_warning_or_delay
 from p2p.client.contact import Addresses
@@ -179,7 +179,7 @@ class Courier:
     ) -> CarrierJob:
         no_calls = OwnInputs(items=Items([Batch(0, [], 0.0, is_retried=True)], 1))
         step = replace(program.step, inputs=no_calls)
-        job = Job(steps={CARRIER_STEP: step}, side_files=self._session.side_files)
+        job = PlannedJob(steps={CARRIER_STEP: step}, side_files=self._session.side_files)
         options["name"] = self._session.watch.names.take(CARRIER_LABEL)
         options["code"] = program.code
         options["on_bad_record"] = None  # it would pack the program again, and calls have no records

@@ -19,14 +19,15 @@ from mapreduce.extensions.each_and_launch.mentions import paths_in
 from mapreduce.interfaces.cli.console import interruptible
 from mapreduce.interfaces.cli.job_flags import options_from
 from mapreduce.interfaces.cli.settings import environment_variable
+from mapreduce.interfaces.jobs import Job
 from mapreduce.interfaces.sessions.default_engine import RING_NAMES, configured_engine
-from mapreduce.job import Job, Step
+from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.specs.spec import MAX_TTL_S
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import of_file, variables_of
 from mapreduce.plan import DEFAULT_KEEP_TTL_S, DEFAULT_REPLICAS, LAUNCH_STEP
+from mapreduce.planned import PlannedStep
 from mapreduce.system.exclusions import Exclusions
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.path_texts import is_spelt_as_path
@@ -117,7 +118,7 @@ def detach(
     with packing.side_file(plan) as side_file:
         job_id = os.urandom(16).hex()
         script = _script(job_id, command, plan, tuple(variables), checkpoints, given["replicas"])
-        step = Step(
+        step = PlannedStep(
             mapper=script,
             inputs=OwnInputs(items=Items([0], 1)),
             reader=Records(),

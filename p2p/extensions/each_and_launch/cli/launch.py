@@ -25,16 +25,17 @@ from mapreduce.extensions.each_and_launch.mentions import module_folders, paths_
 from mapreduce.extensions.each_and_launch.receiving import Receiver
 from mapreduce.interfaces.cli.console import FAILED, Command, Seconds
 from mapreduce.interfaces.cli.job_flags import options_from
-from mapreduce.job import Job, Step
+from mapreduce.interfaces.jobs import Job
+from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.specs.spec import MAX_TTL_S
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import of_file, variables_of
 from mapreduce.packing.user_code.imported_names import in_source
 from mapreduce.plan import DEFAULT_KEEP_TTL_S, DEFAULT_REPLICAS, LAUNCH_KEEP, LAUNCH_STEP
+from mapreduce.planned import PlannedStep
 from mapreduce.reports.report.script_output import ScriptOutput
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.exclusions import Exclusions, without_excluded
@@ -148,7 +149,7 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     _warn_of_links(originals)
     replicas = given["replicas"] or DEFAULT_REPLICAS
     saver = partial(Saver, replicas=replicas, ttl_s=max(given["ttl"] or 0.0, DEFAULT_KEEP_TTL_S))
-    step = Step(
+    step = PlannedStep(
         mapper=Script(
             job=job_id,
             words=words,

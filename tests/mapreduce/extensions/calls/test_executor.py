@@ -24,7 +24,7 @@ import ringreduce as rr
 
 from mapreduce.extensions.calls.large_values import LARGE_BYTES, LargeValues
 from mapreduce.extensions.calls.programs import Packer
-from mapreduce.job import Keep
+from mapreduce.planned import Keep
 
 LIMIT_S = 60
 

@@ -15,7 +15,8 @@ from mapreduce.extensions.calls import job_sites
 from mapreduce.extensions.calls.direct.sites import Aborted, Ended
 from mapreduce.extensions.calls.large_values import LargeValues
 from mapreduce.extensions.calls.programs import Pickled
-from mapreduce.job import Job, Step
+from mapreduce.interfaces.jobs import Job
+from mapreduce.planned import PlannedStep
 
 
 def test_an_answered_calls_file_lasts_as_long_as_its_job_may_be_resubmitted(
@@ -34,7 +35,9 @@ def test_an_answered_calls_file_lasts_as_long_as_its_job_may_be_resubmitted(
     monkeypatch.setattr(job_sites, "blocks_of", lambda _: [()])
     monkeypatch.setattr(job_sites, "pairs_of_block", lambda: [(None, [0] * len(job_sites.Outcome._fields))])
     session: Any = SimpleNamespace(engine=SimpleNamespace(is_local=False), side_files={}, run=run)
-    program: Any = SimpleNamespace(step=Step(mapper=str.split), initializer=Pickled(()), whole_code=bytes)
+    program: Any = SimpleNamespace(
+        step=PlannedStep(mapper=str.split), initializer=Pickled(()), whole_code=bytes
+    )
     with closing(LargeValues(str(tmp_path))) as large:
         sites = job_sites.JobSites(session, large, slots=2, keep=None)
         for batch, name in enumerate("ab"):

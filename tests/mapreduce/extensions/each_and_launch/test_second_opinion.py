@@ -15,7 +15,7 @@ from mapreduce.extensions.each_and_launch.each import FileCommand
 from mapreduce.extensions.each_and_launch.launch import Script
 from mapreduce.extensions.each_and_launch.second_opinion import ATTEMPTS
 from mapreduce.extensions.streaming.piped_process import CommandFailed
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.plan import OWN_PEER_VARIABLE, Split
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.same_path import FolderView

@@ -8,7 +8,7 @@ import pytest
 
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.run_command import run
-from mapreduce.interfaces.cli.settings import environment_variable, from_file, tables
+from mapreduce.interfaces.cli.settings import TABLES, environment_variable, from_file
 from mapreduce.sizes import parse_size
 from p2p.cli import COMMANDS
 
@@ -111,7 +111,7 @@ def test_a_shared_setting_may_have_the_name_of_the_command(tmp_path: Path) -> No
 
 
 def test_every_command_may_have_its_table() -> None:
-    assert set(COMMANDS) <= tables()
+    assert set(COMMANDS) == TABLES
 
 
 @pytest.mark.parametrize(

@@ -16,6 +16,7 @@ from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.interfaces.datasets.rules.plain_functions import MAX_FLAT_ITEMS
 from mapreduce.plan import Split, small_pieces_joined
+from mapreduce.planned import PlannedStep
 from tests.mapreduce.engines.protocol.test_record import led
 from tests.mapreduce.packing.specs.test_split_growth import files, finished, keyed, plan_of
 
@@ -115,7 +116,7 @@ def test_pieces_stay_apart_where_they_decide_parts_or_a_named_keep() -> None:
 def test_a_leader_joins_the_pieces_that_the_plan_says() -> None:
     steps = {
         "a": rr.Step(mapper=keyed, reducer=rr.identity, partitions=2),
-        "b": rr.Step(reducer=rr.identity, after=("a",), pieces_per_task=4),
+        "b": PlannedStep(reducer=rr.identity, after=("a",), pieces_per_task=4),
     }
     graph = StageGraph(plan_of(rr.Job(steps=steps), files(1, 1 << 20)))
     record = replace(led(), stages=(finished(2, 1 << 20, 1 << 16),) * 2)

@@ -16,9 +16,10 @@ from mapreduce import plan
 from mapreduce.engines.local import job_run
 from mapreduce.interfaces.datasets.rules import fused_joins, join_partitions
 from mapreduce.interfaces.datasets.running import groundwork
-from mapreduce.job import Job, Step
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.specs.spec_building import spec_of
+from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.pickled import pickling
@@ -354,6 +355,6 @@ def test_only_an_engine_that_can_merge_is_asked_to():
 
 def test_a_ring_is_told_that_a_step_may_merge():
     Query(0)
-    job = Job(steps={"main": Step(mapper=str, reducer=divmod, may_merge=True)})
+    job = Job(steps={"main": PlannedStep(mapper=str, reducer=divmod, may_merge=True)})
     spec = spec_of(job, JobCode(job=b"", files={}, file=None, digest=""), expand(["sales.txt"]))
     assert spec.plan.steps[0].may_merge

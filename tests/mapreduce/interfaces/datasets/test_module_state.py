@@ -18,8 +18,8 @@ from typing import Any
 
 import pytest
 
+from mapreduce.interfaces.jobs import Job
 from mapreduce.interfaces.sessions.lasting_state import leaves_state
-from mapreduce.job import Job
 from mapreduce.packing.user_code.state import imported_values
 from mapreduce.packing.user_code.state.capture import capture_of
 from mapreduce.packing.user_code.state.job_pickles import packed_captures, pickled_with_capture

@@ -6,7 +6,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.job import Step, TotalOrder, batch, identity
+from mapreduce.job import TotalOrder, batch, identity
+from mapreduce.planned import PlannedStep
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.tasks.attempts.outgrown import OUTGROWN_BYTES, warn_if_outgrown
 from mapreduce.tasks.orders import ReduceOrder, StepSetup
@@ -71,7 +72,7 @@ def warnings_of(capsys, *, step=None, task=1, size_bytes=OUTGROWN_BYTES, groups=
         may_lack_partitions=may_lack,
     )
     order = ReduceOrder(task=task, attempt=1, runs=(RunRange("", 0, size_bytes, 1, 1, False),), out_path="")
-    warn_if_outgrown(step or Step(reducer=identity), setup, order, groups)
+    warn_if_outgrown(step or PlannedStep(reducer=identity), setup, order, groups)
     return capsys.readouterr().err
 
 
@@ -80,7 +81,7 @@ def test_a_large_reduce_task_names_partitions_for_the_whole_shuffle(capsys):
 
 
 def test_a_large_part_of_a_sort_is_not_blamed_on_the_number_of_partitions(capsys):
-    warning = warnings_of(capsys, step=Step(reducer=identity, partitioner=TotalOrder()))
+    warning = warnings_of(capsys, step=PlannedStep(reducer=identity, partitioner=TotalOrder()))
     assert "more partitions do not help" in warning
     assert "as partitions follow the input" not in warning
 
@@ -92,8 +93,8 @@ def test_a_large_part_of_a_sort_is_not_blamed_on_the_number_of_partitions(capsys
         {"size_bytes": OUTGROWN_BYTES - 1},
         {"groups": 1},
         {"may_lack": False},
-        {"step": Step(reducer=identity, partitioner=lambda key, count: 0)},
-        {"step": Step(reducer=batch("partition")(lambda groups: ()))},
+        {"step": PlannedStep(reducer=identity, partitioner=lambda key, count: 0)},
+        {"step": PlannedStep(reducer=batch("partition")(lambda groups: ()))},
     ],
 )
 def test_no_warning_comes_twice_or_where_more_partitions_would_not_help(capsys, case):

@@ -18,7 +18,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce import plan
-from mapreduce.job import Job, Step
+from mapreduce.interfaces.jobs import Job
+from mapreduce.planned import PlannedStep
 
 pytest.importorskip("pyarrow")
 PLANS = Path(__file__).with_name("plans")
@@ -135,7 +136,7 @@ def write_inputs() -> None:
     Path("right.csv").write_text("k,name\n1,a\n2,b\n")
 
 
-def lines_of(name: str, step: Step) -> list[str]:
+def lines_of(name: str, step: PlannedStep) -> list[str]:
     sources = step.after or getattr(step.inputs, "paths", ())
     words = [f"reads {' '.join(sources)}"] if sources else []
     words += [str(stage.call) for stage in getattr(step.mapper, "stages", ())]

@@ -21,6 +21,7 @@ from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.interfaces.datasets.rules import fused_joins, widths
 from mapreduce.interfaces.datasets.slicing import sizing
 from mapreduce.plan import Split, default_partitions
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.attempts import attempt_division
 from tests.mapreduce.engines.protocol.test_record import led
 from tests.mapreduce.packing.specs.test_split_growth import files, finished, keyed, plan_of
@@ -87,8 +88,8 @@ def test_a_stage_gets_a_task_for_each_2_mib_up_to_its_width_and_never_fewer(mib,
 @pytest.mark.parametrize(("width", "partitions"), [(0, [2, 1]), (48, [10, 4])])
 def test_a_ring_counts_the_same_partitions_and_a_job_without_a_width_keeps_its_own(width, partitions):
     steps = {
-        "a": rr.Step(mapper=keyed, reducer=rr.identity, width=width),
-        "b": rr.Step(reducer=rr.identity, after=("a",), width=width),
+        "a": PlannedStep(mapper=keyed, reducer=rr.identity, width=width),
+        "b": PlannedStep(reducer=rr.identity, after=("a",), width=width),
     }
     graph = StageGraph(plan_of(rr.Job(steps=steps), files(1, 20 << 20)))
     record = replace(led(), stages=(finished(2, 4 << 20, 1 << 20),) * 2)

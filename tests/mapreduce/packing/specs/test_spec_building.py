@@ -9,7 +9,7 @@ import pytest
 
 import mapreduce.packing.specs.spec
 from mapreduce.errors import UsageError
-from mapreduce.job import Job
+from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
 from mapreduce.packing.user_code.code import name_of

@@ -13,11 +13,11 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.kept.recipes import Recipes
-from mapreduce.job import Keep
 from mapreduce.packing.specs.options import with_defaults
 from mapreduce.packing.user_code.inherited import log_records
 from mapreduce.packing.user_code.inherited.preamble import setup_in, shared_in, with_setup, without_setup
 from mapreduce.packing.user_code.inherited.warning_filters import present_filters, set_filters
+from mapreduce.planned import Keep, PlannedStep
 from mapreduce.reports.traces.redaction import Mask
 from mapreduce.system.sharing.lazy_share import planning_with
 from mapreduce.system.sharing.paths import SharedPaths
@@ -229,7 +229,7 @@ def test_the_error_filter_of_a_module_survives_the_scripts_filters():
 
 
 def test_an_unset_setting_is_no_part_of_a_kept_steps_key(monkeypatch):
-    job = rr.Job(steps={"rows": rr.Step(mapper=script_name, keep=Keep(name="rows"))})
+    job = rr.Job(steps={"rows": PlannedStep(mapper=script_name, keep=Keep(name="rows"))})
 
     def ingredients():
         return Recipes(job, None, with_defaults({}), str).of_step["rows"].ingredients.keys()

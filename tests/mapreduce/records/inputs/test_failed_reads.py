@@ -23,7 +23,7 @@ import zstandard
 from mapreduce.errors import EnvironmentFailed, InputError
 from mapreduce.plan import Split
 from mapreduce.records.inputs import retries
-from mapreduce.records.inputs.planned import reading_split
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.readers.file_checks import damage_in
 from tests.mapreduce.web_server import Web, web_server
 

@@ -16,8 +16,8 @@ from mapreduce import Job, Text
 from mapreduce.errors import InputError
 from mapreduce.plan import Split
 from mapreduce.records.inputs import read_ahead, retries
-from mapreduce.records.inputs.planned import reading_split
 from mapreduce.records.inputs.read_ahead import ReadAhead
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.inputs.split_planning import expand, plan_splits
 from p2p.client.sending.inputs import _stored
 from tests.mapreduce.records.inputs.s3_server import Store

@@ -5,7 +5,7 @@ from __future__ import annotations
 from mapreduce.interfaces.datasets.cached_stages import CachedStage
 from mapreduce.interfaces.datasets.chains import Chain, Stage
 from mapreduce.interfaces.datasets.functions import Call
-from mapreduce.job import Step
+from mapreduce.planned import PlannedStep
 from mapreduce.reports.report.cache_hint import CacheHint
 from mapreduce.reports.report.progress import Progress, RunningTask
 from mapreduce.reports.traces.live import Live
@@ -40,11 +40,11 @@ def test_quick_calls_get_none() -> None:
 
 def test_only_a_function_that_takes_the_option_and_lacks_it_gets_one() -> None:
     plain = Stage(Call("map", str))
-    assert could_cache(Step(mapper=Chain((plain,))))
-    assert not could_cache(Step(mapper=Chain((plain, CachedStage(plain.call, cached=Cached("name"))))))
-    assert not could_cache(Step(mapper=Chain((Stage(Call("map", str, is_ours=True)),))))
-    assert not could_cache(Step(mapper=Chain((Stage(Call("map_tables", str)),))))
-    assert not could_cache(Step(mapper=str))
+    assert could_cache(PlannedStep(mapper=Chain((plain,))))
+    assert not could_cache(PlannedStep(mapper=Chain((plain, CachedStage(plain.call, cached=Cached("name"))))))
+    assert not could_cache(PlannedStep(mapper=Chain((Stage(Call("map", str, is_ours=True)),))))
+    assert not could_cache(PlannedStep(mapper=Chain((Stage(Call("map_tables", str)),))))
+    assert not could_cache(PlannedStep(mapper=str))
     assert hinted_at(3600, is_able=False) == []
 
 

@@ -9,7 +9,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
-from mapreduce.job import Step
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks import function_state
 from mapreduce.tasks.attempts import attempt_calls
 from mapreduce.tasks.call_marks import AT
@@ -139,12 +139,12 @@ class Model:
 
 def test_a_class_a_setup_and_a_library_s_object_may_be_stale_but_constants_not():
     steps = [
-        Step(mapper=Model),
-        Step(mapper=str.lower, setup=print),
-        Step(mapper=lambda row: LOCK.locked() or row),
+        PlannedStep(mapper=Model),
+        PlannedStep(mapper=str.lower, setup=print),
+        PlannedStep(mapper=lambda row: LOCK.locked() or row),
     ]
     assert all(may_hold_objects(step, "map") for step in steps)
-    assert not may_hold_objects(Step(mapper=lambda row: os.getpid() and row in NAMES), "map")
+    assert not may_hold_objects(PlannedStep(mapper=lambda row: os.getpid() and row in NAMES), "map")
 
 
 @pytest.mark.parametrize(

@@ -7,7 +7,8 @@ from typing import Any
 
 import pytest
 
-from mapreduce.job import Pair, Step
+from mapreduce.job import Pair
+from mapreduce.planned import PlannedStep
 from mapreduce.tasks.ranges import reducing
 
 
@@ -34,7 +35,7 @@ def test_waiting_for_a_core_does_not_make_a_reducer_slow(
 
     monkeypatch.setattr(reducing, "monotonic", lambda: now)
     monkeypatch.setattr(reducing, "ran_and_waited_s", lambda: (0.0, now * waiting_share))
-    step = Step(reducer=lambda key, values: [(key, sum(values))])
+    step = PlannedStep(reducer=lambda key, values: [(key, sum(values))])
     reducer = reducing.RangeReducer(step, reduce=reduce, cores=reducing.Cores(ask), prefix="")
     groups: Any = Groups(range(10))
     assert len(list(reducer.reduced(groups, 10, lambda _: None))) == 10

@@ -10,9 +10,10 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
-from mapreduce import Csv, FixedLength, Step, Text
+from mapreduce import Csv, FixedLength, Text
 from mapreduce.bitmaps import numbers_in
 from mapreduce.packing.specs.spec import InputSplit, SideInput, StepPlan
+from mapreduce.planned import PlannedStep
 from p2p.blocks import BLOB_MARK, RingPath, attempt_of
 from p2p.client.blobs.releasing import RENEW_S, MappedInput
 from p2p.files.blobs.mapped_blocks import RELEASE_S, MappedBlocks
@@ -32,7 +33,7 @@ LINES = Text(max_record_bytes=100)
 
 def upload(reader: Any = LINES, steps: str = "a", **options: Any) -> MappedInput:
     planned = tuple(StepPlan(name=name, splits=SPLITS, map_only=True) for name in steps)
-    given = {name: Step(mapper=str, reader=reader) for name in steps}
+    given = {name: PlannedStep(mapper=str, reader=reader) for name in steps}
     return MappedInput(JOB, replace(plan(**options), steps=planned), given)
 
 

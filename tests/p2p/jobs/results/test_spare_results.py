@@ -10,8 +10,8 @@ from unittest.mock import MagicMock
 import pytest
 from msgspec.structs import replace
 
+from mapreduce.interfaces.jobs import Job
 from mapreduce.interfaces.sessions.job_ownership import owning
-from mapreduce.job import Job
 from mapreduce.packing.specs.options import with_defaults
 from mapreduce.packing.specs.spec import JobPlan, Reuse
 from p2p.answers.releases import REMEMBERED_BYTES, JobReleases

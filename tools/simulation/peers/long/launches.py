@@ -18,10 +18,11 @@ import ringreduce as rr
 
 from mapreduce.engines.ring.worker import extra_slots
 from mapreduce.extensions.each_and_launch import launch
+from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs import configuring
 from mapreduce.packing.specs.given_records import Records
-from mapreduce.packing.specs.step_inputs import Items, OwnInputs
 from mapreduce.plan import LAUNCH_STEP, LAUNCH_VARIABLE
+from mapreduce.planned import PlannedStep
 from p2p.client import swarm as swarms
 from p2p.client.sending import launched
 from p2p.errors import NoPeerReached
@@ -139,7 +140,7 @@ def launched_script(ring: Ring, users: Users) -> None:
     ring.found(random.choice((1, 3, 3, 4, 5)))
     users.finish(users.put("input", must=True))
     ring.heal()
-    step = rr.Step(
+    step = PlannedStep(
         mapper=_Script(LAUNCH_ID, ("script.py",), (), (), (), (), ()),
         inputs=OwnInputs(items=Items([0], 1)),
         reader=Records(),

@@ -1,0 +1,47 @@
+"""Runs one job on the engine that its options name. `Job.run`, sessions and kept steps all come here.
+
+The first worker starts before the engine is imported, so this module imports nothing slow at its top.
+
+Shell: runs jobs.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Unpack
+
+from mapreduce.errors import TaskFailed, note_details
+from mapreduce.tasks.starting.interpreter import early_child, expect_job
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from mapreduce.job import FilePath
+    from mapreduce.packing.specs.options import RunOptions
+    from mapreduce.planned import PlannedJob
+    from mapreduce.reports.report.result import Result
+
+__all__ = ["run_job"]
+
+
+def run_job(
+    job: PlannedJob, inputs: FilePath | Sequence[FilePath] = (), /, **options: Unpack[RunOptions]
+) -> Result:
+    """See `Job.run`. Here `on=` is a ring, a cluster or None, and not the name of one."""
+    with early_child(options):
+        expect_job(job)
+        from mapreduce.engines.engine import engine_for
+        from mapreduce.packing.specs.configuring import check_call
+        from mapreduce.packing.user_code.short_tracebacks import shorten_our_errors
+
+        shorten_our_errors()
+        paths = check_call(job, inputs, options)
+        engine = engine_for(options.get("on"))
+        try:
+            if job.has_caches:
+                from mapreduce.engines.kept.cached_runs import run_with_caches
+
+                return run_with_caches(engine, job, paths, options)
+            return engine.run(job, paths, options)
+        except TaskFailed as error:
+            note_details(error)
+            raise

@@ -1,0 +1,18 @@
+"""Finds the `Caller` of the running attempt, without importing it: a script that only plans needs none."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from mapreduce.context import task
+
+if TYPE_CHECKING:
+    from mapreduce.tasks.calls.caller import Caller
+
+__all__ = ["current_caller"]
+
+
+def current_caller() -> Caller | None:
+    """Return None outside an attempt."""
+    caller: Caller | None = task._caller
+    return caller
