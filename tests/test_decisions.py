@@ -152,7 +152,6 @@ _SEARCH_IN_MESSAGE = re.compile(
     rf"\b{_MESSAGE}\.(?:startswith|endswith)\(|\b[a-z]\w* in {_MESSAGE}(?= for |[):]|  #|$)", re.MULTILINE
 )
 MAY_SEARCH_MESSAGES = {
-    "p2p.jobs.recovery.pair_rules": "an event that a peer of 0.10.0 has written has no subject",
     "mapreduce.tasks.attempts.damaged_inputs": "only rewords an error, if it begins with the input's name",
     "mapreduce.records.inputs.input_errors": "a store's words",
     "mapreduce.extensions.backends.spark_backend": "Spark's words",

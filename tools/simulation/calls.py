@@ -158,8 +158,7 @@ class CallWorld:
         present = sum(not site.is_given_up for site in self._sites)
         self._ring_size = max(self._ring_size, present)
         needs_none = self._policy.resubmits and not self._waits_when_alone
-        goes_on_alone = (present, self._ring_size) == (1, 2) and not self._waits_when_alone
-        if needs_none or goes_on_alone or 2 * present > self._ring_size:
+        if needs_none or 2 * present > self._ring_size:
             self._ring_size = present
             for future in self._futures.values():
                 future.is_held = False

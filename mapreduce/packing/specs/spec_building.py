@@ -20,6 +20,7 @@ from mapreduce.errors import BadValue, JobDefinitionError, UsageError
 from mapreduce.job import TotalOrder
 from mapreduce.needs import amounts_of
 from mapreduce.packing.specs.environments import name_of
+from mapreduce.packing.specs.one_run import wish_for_one_run
 from mapreduce.packing.specs.options import JobOptions, SubmitOptions, output_style, with_defaults
 from mapreduce.packing.specs.spec import (
     MAX_PARTITIONS,
@@ -106,6 +107,7 @@ def spec_of(
             "task_timeout_s": job.task_timeout_s,
             "max_runtime_s": job.max_runtime_s,
             "fresh": job.fresh,
+            "runs_once": bool(wish_for_one_run(job, options)),
             "side_inputs": side_inputs,
             "level": LEVEL,
             "environment": name_of(code.environment) or ("variables" if code.environment.variables else ""),

@@ -55,6 +55,7 @@ from collections.abc import Iterable, Sequence
 from enum import Enum
 from math import inf
 
+from mapreduce.packing.specs.one_run import wish_for_one_run
 from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_ring
@@ -98,14 +99,12 @@ def obstacle_of_job(job: PlannedJob, options: SubmitOptions, remote_inputs: Sequ
 
 def why_only_once(job: PlannedJob, options: SubmitOptions) -> str:
     """Say why a job must not run twice, or return ""."""
-    if not options["resubmit"]:
-        return "it runs with --no-resubmit"
+    if wish := wish_for_one_run(job, options):
+        return wish
     if options["job_id"]:
         return "its id was chosen"
     if is_ring(options["output"]):
         return "peers publish its ring: output"
-    if any((step.max_attempts or job.max_attempts) == 1 for step in job.steps.values()):
-        return "it has max_attempts=1"
     return ""
 
 

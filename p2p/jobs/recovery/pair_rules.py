@@ -4,7 +4,8 @@ Theory
 ------
 Two peers have no majority once one is lost, and the survivor cannot tell a death from a cut link. It may
 continue anyway, because running a job on both sides of a cut does no harm: each result is whole, and the same
-bytes if the code is deterministic. `p2p.jobs.recovery.pairs` applies the rules below.
+bytes if the code is deterministic. A job whose user has asked for one run (`JobPlan.runs_once`) waits
+instead. `p2p.jobs.recovery.pairs` applies the rules below.
 
 In a ring of two (`is_ring_of_two`) a job's record is stored by a *pair*: a group of two, in which each change
 needs both. The survivor founds a new generation of the register from its own vote, as `ringreduce restart`
@@ -19,7 +20,7 @@ three      the third member has left gracefully, or is `given_up`      pair, by 
 pair       a third peer joins; the partner drains or lacks all room    three or one, new epoch
 pair       the partner is gone, and `obstacle` finds none              branch, by a new generation
 pair       the partner is gone, and there is an obstacle               pair: the job waits
-pair       the same, the obstacle is a lock, and the job is cancelled  branch that has ended
+pair       the same, for a lock or one run, and the job is cancelled   branch that has ended
 none       a chosen id is submitted (`submitting.chosen_ids`)          branch
 branch     a task asks for a lock                                      branch: the job is paused
 branch     `ringreduce restart`                                        a generation without absent
@@ -57,8 +58,11 @@ Why it is safe
    A peer that fell silent before a third joined `was_one_of_two`, however late its death is declared. The
    survivor and the living newcomer are a majority even if it does count.
    A restarted peer has an empty view, so it also counts the voters on its disk (`p2p.files.voters`).
+7. *A job that runs once goes on at neither end.* Its vote founds no branch in which it runs, and neither does
+   a vote whose plan is unknown. Its chosen id begins no branch (`submitting.chosen_ids`). Without a quorum
+   each side only finishes the tasks that it was granted, so those alone may run again.
 
-Not guaranteed: both sides may run the job's side effects, and report different ends until they meet.
+Not guaranteed: both sides may run any other job's side effects, and report different ends until they meet.
 
 Pure: no clock, no socket.
 """
@@ -73,9 +77,9 @@ from random import Random
 from msgspec import Struct
 
 from mapreduce.engines.protocol.generations import LEAST_LEAP
-from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord, JobStatus
 from mapreduce.packing.specs.bounds import Hex, JobId
+from mapreduce.packing.specs.spec import JobPlan
 from membership.bounds import Few, MaybeNode, UInt
 from membership.consensus.register import AcceptorId, Group, Record
 from membership.view import Member, NodeId, Status, View
@@ -225,6 +229,7 @@ def is_present(acceptor: AcceptorId, view: View) -> bool:
 def obstacle(
     vote: Record,
     record: JobRecord,
+    plan: JobPlan | None,
     me: Member,
     view: View,
     voters: Collection[NodeId] = (),
@@ -236,6 +241,7 @@ def obstacle(
     Args:
         vote: The member has accepted this vote last.
         record: It is the job's record in that vote.
+        plan: It is None while the member lacks the job's spec.
         me: It names that member.
         view, voters: They are that member's; see `counted_peers`.
         cancels: The member continues only to cancel the job.
@@ -248,6 +254,10 @@ def obstacle(
         return ""
     if record.lock_members and not cancels:
         return "a job that uses task.lock does not continue on one of two peers"
+    if plan is None and not cancels:
+        return "this peer lacks the job's spec"
+    if plan is not None and plan.runs_once and not cancels:
+        return "a job with --no-resubmit or max_attempts=1 does not continue on one of two peers"
     return "this peer runs with --when-alone wait" if waits_when_alone(me) else ""
 
 
@@ -293,13 +303,7 @@ def hides_result(record: JobRecord, other: str) -> bool:
     """Whether a record would replace the result with the digest `other` by other bytes, without saying so."""
     if not other or result_digest(record) in ("", other):
         return False
-    return not any(_names_result(event, other) for event in record.events if event.kind == REPLACED)
-
-
-def _names_result(event: EventRecord, digest: str) -> bool:
-    if event.subject:
-        return event.subject == digest
-    return digest in event.text  # a peer of 0.10.0 has written the record
+    return not any(event.subject == other for event in record.events if event.kind == REPLACED)
 
 
 def on_meeting(mine: Standing, theirs: Standing, *, hides: bool = False) -> Move:

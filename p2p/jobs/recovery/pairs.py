@@ -225,7 +225,7 @@ class JobPairs(JobPart):
     # ---- parting -------------------------------------------------------------------------------------------
 
     def cancel(self, job: str, now: float) -> None:
-        """A client cancels a job. If only its locks keep it from continuing alone, end it here."""
+        """A client cancels a job. If it waits only for its locks, or to run once, end it here."""
         if (watched := self._watched.get(job)) is not None:
             watched.cancels_until = now + CANCEL_S
             self._look_at = now
@@ -262,7 +262,8 @@ class JobPairs(JobPart):
         me = self._context.swim.me
         view = self._context.view
         voters = self._context.absent_voters()
-        return rules.obstacle(vote.record, record, me, view, voters, cancels=cancels)
+        plan = self._table.plan(record.job)
+        return rules.obstacle(vote.record, record, plan, me, view, voters, cancels=cancels)
 
     def _cancel_alone(self, job: str, vote: Vote, partner: AcceptorId, now: float) -> None:
         cancel = Cancel(by="its user", at_s=self._context.clock.at(now))

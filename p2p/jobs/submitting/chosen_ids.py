@@ -12,6 +12,7 @@ the peer that is asked for an unknown id    the job
 misses no peer outside the job's group      begins in generation 0
 sees no majority of three or more peers     is refused
 is one of two, and was told to wait         is refused
+is one of two, and the job runs once        is refused
 is one of two                               begins as a branch (`p2p.jobs.recovery.pair_rules`)
 misses others, or once went on without one  begins in a generation that follows from its id and its group
 ==========================================  =================================================================
@@ -62,7 +63,7 @@ class Beginning(NamedTuple):
     absent: tuple[NodeId, ...] = ()
 
 
-def refusal(me: Member, view: View, known: Known) -> str:
+def refusal(me: Member, view: View, known: Known, *, runs_once: bool = False) -> str:
     """Return why this peer must not begin a job under a chosen id; "" if it may."""
     missing = _missing(view, known)
     if not missing:
@@ -74,6 +75,9 @@ def refusal(me: Member, view: View, known: Known) -> str:
         remedy = "start the others, or run 'ringreduce forget-absent' if they are lost"
     elif here == 1 and waits_when_alone(me):
         why = "this peer is alone and runs with --when-alone wait"
+        remedy = "start the other peer"
+    elif here == 1 and runs_once:
+        why = "this peer is alone and the job has --no-resubmit or max_attempts=1"
         remedy = "start the other peer"
     else:
         return ""

@@ -4,14 +4,7 @@ Theory
 ------
 A site that has fallen silent may still run its calls behind a network partition. By default they run again at
 once. With `--no-resubmit`, or on peers with `--when-alone wait`, they run again only where a job would go on:
-
-==============================  ===============  ===================
-the sites that answer are       `--no-resubmit`  `--when-alone wait`
-==============================  ===============  ===================
-more than half                  run again        run again
-one of two                      run again        held
-otherwise at most half          held             held
-==============================  ===============  ===================
+while more than half of the sites answer. Otherwise they are *held*, also on one of two.
 
 A lost site counts as *absent* until a new site takes its place, or until the others have a quorum without it.
 So losses one after another do not add up. A cut silences its sites together, and a silent site has no slots
@@ -51,7 +44,7 @@ class Quorum:
             return ""
         total = len(self._slots) + self._absent
         answering = sum(1 for slots in self._slots.values() if slots)
-        needed = 1 if total == 2 and not self._waits_when_alone else total // 2 + 1
+        needed = total // 2 + 1
         if answering >= needed:
             self._absent = 0
             return ""

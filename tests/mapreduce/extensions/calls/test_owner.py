@@ -194,7 +194,8 @@ def test_a_call_that_may_wait_for_shared_objects_outlasts_the_limit_with_one_war
         (3, 1, False, True, True),
         (3, 2, False, False, False),
         (4, 2, True, True, False),
-        (2, 1, False, False, True),
+        (2, 1, True, False, True),
+        (2, 1, False, False, False),
         (2, 1, True, True, False),
     ],
 )

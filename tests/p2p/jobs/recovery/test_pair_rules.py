@@ -13,6 +13,9 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.generations import LEAST_LEAP, is_another_generation
 from mapreduce.engines.protocol.record import JobStatus, born
 from mapreduce.engines.ring.replicas.placement import FULL, KEEPS_RECORDS
+from mapreduce.job import Job, Step
+from mapreduce.packing.specs.spec import JobCode
+from mapreduce.packing.specs.spec_building import spec_of
 from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
 from membership.features import said_of_us
 from membership.view import Member, NodeId, Status, View
@@ -31,6 +34,7 @@ from p2p.jobs.recovery.pair_rules import (
     was_one_of_two,
 )
 from p2p.messages.keys import DISK_META, JOB_KEY
+from tests.p2p.jobs.test_job_groups import PLAN
 
 JOB = "0123456789abcdef0123456789abcdef"
 A, B, C = (AcceptorId(NodeId(name), "00") for name in "abc")
@@ -81,7 +85,7 @@ def test_a_survivor_waits_if_other_peers_may_have_continued(
 ) -> None:
     vote = Record(generation=0, epoch=0, members=(A, B), sealed_to=sealed_to)
     view = View.of([member("a"), member("b", Status.DEAD), *others])
-    assert (not obstacle(vote, born(JOB, "00", 0.0), member("a"), view)) == may_continue
+    assert (not obstacle(vote, born(JOB, "00", 0.0), PLAN, member("a"), view)) == may_continue
 
 
 @pytest.mark.parametrize(("unseen", "is_pair"), [("", True), ("c", True), ("cd", False), ("cde", False)])
@@ -100,7 +104,7 @@ def test_a_restarted_member_of_a_pair_remembers_that_the_ring_has_grown(
 ) -> None:
     vote, voters = Record(generation=0, epoch=0, members=(A, B)), [NodeId(name) for name in unseen]
     assert (
-        not obstacle(vote, born(JOB, "00", 0.0), member("a"), View.of([member("a")]), voters)
+        not obstacle(vote, born(JOB, "00", 0.0), PLAN, member("a"), View.of([member("a")]), voters)
     ) == may_continue
 
 
@@ -195,8 +199,37 @@ def test_no_branch_runs_with_locks_or_against_the_operators_word(
     vote = Record(generation=0, epoch=0, members=(A, B))
     record = replace(born(JOB, "00", 0.0), status=status, lock_members=(A, B) if uses_locks else ())
     view = View.of([me, member("b", Status.DEAD)])
-    assert (not obstacle(vote, record, me, view, cancels=cancels)) == may_continue
-    assert obstacle(replace(vote, sealed_to=(B,)), record, me, view, cancels=cancels)
+    assert (not obstacle(vote, record, PLAN, me, view, cancels=cancels)) == may_continue
+    assert obstacle(replace(vote, sealed_to=(B,)), record, PLAN, me, view, cancels=cancels)
+
+
+@pytest.mark.parametrize(
+    ("job", "options", "waits"),
+    [
+        (Job(str.split), {}, False),
+        (Job(str.split), {"job_id": JOB}, False),
+        (Job(str.split), {"resubmit": False}, True),
+        (Job(str.split, max_attempts=1), {}, True),
+        (Job(steps={"send": Step(mapper=str.split, max_attempts=1)}), {}, True),
+        (Job(steps={"send": Step(mapper=str.split, max_attempts=2)}, max_attempts=1), {}, False),
+    ],
+)
+def test_a_job_that_runs_once_goes_on_at_neither_end_but_may_be_cancelled(
+    job: Job, options: Any, waits: bool
+) -> None:
+    plan = spec_of(job, JobCode(job=b"", files={}, file=None, digest=""), [], options).plan
+    vote, record = Record(generation=0, epoch=0, members=(A, B)), born(JOB, "00", 0.0)
+    me, view = member("a"), View.of([member("a"), member("b", Status.DEAD)])
+    assert ("--no-resubmit or max_attempts=1" in obstacle(vote, record, plan, me, view)) == waits
+    assert not obstacle(vote, record, plan, me, view, cancels=True)
+    assert not obstacle(vote, replace(record, status=JobStatus.COMMITTED), plan, me, view)
+
+
+def test_a_peer_that_lacks_the_plan_does_not_go_on_alone() -> None:
+    vote, record = Record(generation=0, epoch=0, members=(A, B)), born(JOB, "00", 0.0)
+    me, view = member("a"), View.of([member("a"), member("b", Status.DEAD)])
+    assert obstacle(vote, record, None, me, view)
+    assert not obstacle(vote, record, None, me, view, cancels=True)
 
 
 def test_no_end_is_lost_to_a_worse_one() -> None:
@@ -220,8 +253,7 @@ def test_a_result_replaces_other_bytes_only_if_it_says_so() -> None:
     lost = result_digest(ended(b"a", b"b"))
     assert hides_result(ended(b"a", b"c"), lost)
     assert hides_result(ended(b"b", b"a"), lost)
-    assert hides_result(ended(b"c", events=[Mock(kind=REPLACED, subject="", text=""), Mock(text=lost)]), lost)
-    assert not hides_result(ended(b"c", events=[Mock(kind=REPLACED, subject="", text=lost)]), lost)
+    assert hides_result(ended(b"c", events=[Mock(kind="warning", subject=lost)]), lost)
     assert not hides_result(ended(b"c", events=[Mock(kind=REPLACED, subject=lost, text="reworded")]), lost)
     assert hides_result(ended(b"c", events=[Mock(kind=REPLACED, subject="another", text=lost)]), lost)
     assert not hides_result(ended(b"a", b"b"), lost)

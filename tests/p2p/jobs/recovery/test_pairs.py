@@ -457,6 +457,18 @@ def test_peers_that_were_told_to_wait_continue_only_together(swarm: MemorySwarm)
     assert_goes_on(swarm)
 
 
+def test_a_job_that_runs_once_continues_only_when_the_link_is_back(
+    swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.p2p.jobs.test_job_groups.PLAN", replace(PLAN, runs_once=True))
+    a, b = begin(swarm)
+    cut(swarm, [a], [b])
+    assert generations(swarm) == {0}
+    assert "max_attempts=1" in view(swarm, b).waiting_for
+    mend(swarm)
+    assert_goes_on(swarm)
+
+
 def test_a_ring_of_three_that_lost_one_peer_keeps_its_majority_rule(swarm: MemorySwarm) -> None:
     a, b, c = begin(swarm, "abc")
     lose(swarm, [c.id])

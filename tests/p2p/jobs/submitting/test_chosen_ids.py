@@ -65,6 +65,12 @@ def test_one_of_two_refuses_it_only_if_it_was_told_to_wait() -> None:
     assert "--when-alone wait" in refusal(member("a", **{ALONE_META: "wait"}), view, Known())
 
 
+def test_one_of_two_begins_no_branch_of_a_job_that_runs_once() -> None:
+    assert "max_attempts=1" in refusal(member("a"), ring("a", dead="b"), Known(), runs_once=True)
+    for view in (ring("a"), ring("ab"), ring("ab", dead="c")):
+        assert refusal(member("a"), view, Known(), runs_once=True) == ""
+
+
 def test_a_majority_grants_locks_and_outranks_whatever_the_other_side_began() -> None:
     view = ring("ab", dead="c")
     most = begun("a", view)
