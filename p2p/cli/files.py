@@ -348,6 +348,7 @@ def forget_absent(**given: Any) -> None:
 
     It also ends the wait for a restart, so the copies on absent peers are replaced at once. Jobs compute
     the outputs again that only those peers had, and fail if they need input that only those had.
+    A peers: input is then read without their machines.
 
     If two peers remain, jobs survive the loss of either from then on, as in any ring of two.
     """

@@ -15,7 +15,7 @@ from mapreduce.plan import DEFAULT_REPLICAS
 from mapreduce.system.plain_text import size_text
 from membership.view import Member, Status
 from p2p.client.connection import Client
-from p2p.files.absences import REPAIR_AFTER_META
+from p2p.files.absences import wait_s
 from p2p.messages.questions import AskMembers, MembersAre
 
 if TYPE_CHECKING:
@@ -54,7 +54,7 @@ def space_of(client: Client, members: Sequence[Member], *, is_hasty: bool = Fals
 
 
 def _may_return(member: Member) -> bool:
-    is_stopped = member.status is Status.LEFT and REPAIR_AFTER_META in dict(member.meta)
+    is_stopped = member.status is Status.LEFT and wait_s(member) > 0
     return is_stopped or member.status is Status.DEAD
 
 

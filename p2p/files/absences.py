@@ -41,9 +41,10 @@ from membership.view import Member, NodeId, View
 from p2p.files.returning import Returning
 from p2p.messages.entries import Parting
 
-__all__ = ["REJOIN_S", "REPAIR_AFTER_META", "REPAIR_AFTER_S", "Absences"]
+__all__ = ["DRAINED", "REJOIN_S", "REPAIR_AFTER_META", "REPAIR_AFTER_S", "Absences", "is_drained", "wait_s"]
 
-REPAIR_AFTER_META: Final = "repair_after"  # whole seconds
+REPAIR_AFTER_META: Final = "repair_after"  # whole seconds, or `DRAINED`
+DRAINED: Final = "drained"
 REPAIR_AFTER_S: Final = 300
 REJOIN_S: Final = 10.0
 
@@ -67,7 +68,7 @@ class Absences:
     def __init__(
         self, me: Member, remembered: Collection[NodeId], former: Mapping[NodeId, Parting], now: float
     ) -> None:
-        self._own_wait_s = _wait_s(me)
+        self._own_wait_s = wait_s(me)
         self._waits_s: dict[NodeId, float] = {}  # a long wait outlasts the peer's record in the view
         self._known = {me.id, *remembered, *former}
         self._first_addresses = dict.fromkeys(self._known, "")  # empty if it joined before our start
@@ -82,7 +83,7 @@ class Absences:
     def update(self, view: View, present: Collection[NodeId], now: float) -> None:
         """Take a change of the members, or of those that answer, stay and have reported."""
         for member in view:
-            self._waits_s[member.id] = _wait_s(member)
+            self._waits_s[member.id] = wait_s(member)
             self._first_addresses.setdefault(member.id, member.address)
         staying = {member.id for member in view if can_work(member)}
         self._absent = {
@@ -130,10 +131,10 @@ class Absences:
         if member is None:
             return self._waits_s.get(node, self._own_wait_s)
         if can_work(member) and node not in view.silent:  # only its report is missing
-            return max(_wait_s(member), REJOIN_S)
+            return max(wait_s(member), REJOIN_S)
         others = (other.id for other in view.alive if other.id != node and other.address == member.address)
         is_replaced = any(self._first_addresses[other] == member.address for other in others)
-        return 0.0 if is_replaced else _wait_s(member)
+        return 0.0 if is_replaced else wait_s(member)
 
     def give_up(self, view: View) -> None:
         """End the waits for the peers that are gone or silent, from the next `update` on."""
@@ -160,6 +161,12 @@ class Absences:
         return min([*self._ends.values(), *self._ends_for_jobs.values()], default=inf)
 
 
-def _wait_s(member: Member) -> float:
+def is_drained(member: Member) -> bool:
+    """Whether a member leaves for good, or has left so."""
+    return (REPAIR_AFTER_META, DRAINED) in member.meta
+
+
+def wait_s(member: Member) -> float:
+    """Return how long a member asks to be awaited."""
     text = dict(member.meta).get(REPAIR_AFTER_META, "")
     return float(text) if text.isascii() and text.isdigit() else 0.0

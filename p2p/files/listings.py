@@ -11,16 +11,17 @@ from __future__ import annotations
 
 import os
 import threading
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from math import inf
 
 from mapreduce.engines.protocol.report_limits import MAX_MESSAGE_CHARS, plain
 from mapreduce.errors import JobError
-from mapreduce.records.inputs.machine_files import host_name, list_own_files
+from mapreduce.records.inputs.machine_files import OwnFile, host_name, list_own_files
 from mapreduce.records.inputs.names import one_line, shown
 from membership.view import NodeId
 from p2p.core.part import JobPart
-from p2p.messages.own_files import ListOwnFiles, OwnFileRow, OwnFilesAre, RemarkRow
+from p2p.messages.own_files import ListOwnFiles, MachineRow, OwnFileRow, OwnFilesAre, RemarkRow
 
 __all__ = ["Listings"]
 
@@ -28,7 +29,7 @@ KEEP_S = 30.0
 MAX_RUNNING = 8
 MAX_KEPT = 64
 PAGE_BYTES = 256 << 10
-ROW_BYTES = 80  # besides its path and head
+ROW_BYTES = 120  # besides its path and head
 
 
 @dataclass(slots=True)
@@ -43,10 +44,11 @@ class _Listing:
 
 
 class Listings(JobPart):
-    """The listings that clients have asked this peer for."""
+    """The listings that clients have asked this peer for. `machines` returns those of its roster."""
 
-    def __init__(self, me: NodeId) -> None:
+    def __init__(self, me: NodeId, machines: Callable[[], tuple[MachineRow, ...]] = tuple) -> None:
         self._me = me
+        self._machines = machines
         self._listings: dict[tuple[NodeId, str], _Listing] = {}
 
     def answer(self, question: ListOwnFiles, client: NodeId, now: float) -> OwnFilesAre:
@@ -72,6 +74,7 @@ class Listings(JobPart):
             total=len(listing.rows),
             rows=_page(listing.rows, question.first),
             remarks=listing.remarks,
+            machines=() if question.first else self._machines(),
         )
 
     def tick(self, now: float) -> None:
@@ -108,6 +111,7 @@ def _list(listing: _Listing, question: ListOwnFiles) -> None:
                 place=file.place,
                 head=file.head,
                 changed_ns=file.identity.changed_ns,
+                digest=_digest(file) if question.with_digests else "",
             )
             for file in files
         ]
@@ -119,6 +123,12 @@ def _list(listing: _Listing, question: ListOwnFiles) -> None:
         text = str(error) if isinstance(error, JobError) else f"{type(error).__name__}: {one_line(error)}"
         listing.problem = plain(text, MAX_MESSAGE_CHARS)
     listing.done.set()
+
+
+def _digest(file: OwnFile) -> str:
+    from mapreduce.engines.kept.file_contents import digest_of_ranges  # only for a chosen job id
+
+    return digest_of_ranges([(file.path, 0, file.identity.size_bytes)])
 
 
 def _page(rows: list[OwnFileRow], first: int) -> tuple[OwnFileRow, ...]:

@@ -5,24 +5,28 @@ The roster keeps a peer that asks to be awaited until it is drained, a new peer 
 operator forgets it. After a restart, jobs await only those former voters that it lists. A file that cannot be
 read is ignored, and they await all.
 
+The file also has the rows of `p2p.files.machines`, which include the peers that ask for no wait.
+
 This module reads, writes and syncs a file.
 """
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from msgspec import MsgspecError, Struct, json
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from mapreduce.engines.ring.replicas.environment_rules import host_of
 from mapreduce.system.durable import write_durably
 from membership.bounds import Many
 from membership.view import Member, NodeId, View
-from p2p.files.absences import REPAIR_AFTER_META
+from p2p.files import machines
+from p2p.files.absences import wait_s
+from p2p.messages.own_files import MachineRow
 from p2p.messages.shortfall import PeerRow
 
 __all__ = ["Roster", "answering", "row_of"]
@@ -35,6 +39,7 @@ MAX_PEERS: Final = 1_024  # beyond so many, those that were known first are drop
 class _Content(Struct, frozen=True):
     format: int
     peers: Many[PeerRow]
+    machines: Many[MachineRow] = ()
 
 
 def answering(view: View) -> dict[NodeId, Member]:
@@ -52,8 +57,11 @@ class Roster:
 
     def __init__(self, directory: str | None) -> None:
         self._path = None if directory is None else Path(directory, FILE)
-        self.peers = {} if self._path is None else _read(self._path)
-        self._saved = self.peers
+        self._saved = _read(self._path)
+        self.peers = {row.node: row for row in self._saved.peers}
+        # A file of 0.14 or earlier has only peers.
+        rows = self._saved.machines or [MachineRow(**asdict(row)) for row in self._saved.peers]
+        self.machines: machines.Machines = {row.node: row for row in rows}
 
     def follow(self, view: View) -> None:
         """Take a change of the members."""
@@ -65,34 +73,40 @@ class Roster:
             if row.address in moved_to:  # it has lost its address, but may return with another
                 peers[node] = replace(row, address="")
         for member in view:
-            if dict(member.meta).get(REPAIR_AFTER_META, "0") == "0":
+            if not wait_s(member):
                 peers.pop(member.id, None)
             elif member.id in here:
                 peers[member.id] = row_of(member)
         self.peers = dict(list(peers.items())[-MAX_PEERS:])
+        self.machines = machines.followed(self.machines, view, here)
 
     def _has_moved(self, member: Member) -> bool:
         return member.id in self.peers and self.peers[member.id].address != member.address
 
-    def keep_only(self, nodes: Collection[NodeId]) -> set[NodeId]:
-        """Drop all other peers, and return those."""
-        dropped = set(self.peers).difference(nodes)
-        self.peers = {node: row for node, row in self.peers.items() if node in nodes}
+    def keep_only(self, here: Mapping[NodeId, Member]) -> set[NodeId]:
+        """Give up all other peers, and return those that were missed."""
+        dropped = set(self.peers).difference(here)
+        dropped.update(row.node for row in machines.absent(self.machines.values(), here.values()))
+        self.peers = {node: row for node, row in self.peers.items() if node in here}
+        self.machines = machines.released(self.machines, here)
         return dropped
 
     def save(self) -> None:
         """Write the roster if it has changed. If the disk refuses, the next call tries again."""
-        if self._path is None or self.peers == self._saved:
+        content = _Content(FORMAT, tuple(self.peers.values()), tuple(self.machines.values()))
+        if self._path is None or content == self._saved:
             return
-        content = _Content(FORMAT, tuple(self.peers.values()))
         with suppress(OSError):
             write_durably(self._path, json.encode(content).decode() + "\n")
-            self._saved = self.peers
+            self._saved = content
 
 
-def _read(path: Path) -> dict[NodeId, PeerRow]:
+def _read(path: Path | None) -> _Content:
+    empty = _Content(FORMAT, ())
+    if path is None:
+        return empty
     try:
         content = json.decode(path.read_bytes(), type=_Content)
     except (OSError, MsgspecError, UnicodeError, RecursionError):
-        return {}
-    return {row.node: row for row in content.peers} if content.format == FORMAT else {}
+        return empty
+    return content if content.format == FORMAT else empty

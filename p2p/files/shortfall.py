@@ -20,6 +20,7 @@ from p2p.files.confirming import Confirming
 from p2p.files.file_counts import FileCounter
 from p2p.files.roster import Roster, answering, row_of
 from p2p.messages.jobs import JobView
+from p2p.messages.own_files import MachineRow
 from p2p.messages.shortfall import PeerRow, Shortfall
 from p2p.reasons import Condition
 
@@ -67,6 +68,11 @@ class Shortfalls:
         dropped = self._roster.keep_only(answering(self._context.view))
         self._roster.save()
         return dropped
+
+    def machines(self) -> tuple[MachineRow, ...]:
+        """Return the rows by which a `peers:` input finds out that a machine is absent."""
+        self._follow_members()
+        return tuple(self._roster.machines.values())
 
     def save(self) -> None:
         """Bring the roster on disk up to date."""

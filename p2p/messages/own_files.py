@@ -11,7 +11,7 @@ from membership.bounds import Few, Many, MemberId, Text, UInt
 from p2p.messages.roles import Role
 from p2p.messages.wire import exchange
 
-__all__ = ["OWN_FILE_KINDS", "ListOwnFiles", "OwnFileRow", "OwnFilesAre", "RemarkRow"]
+__all__ = ["OWN_FILE_KINDS", "ListOwnFiles", "MachineRow", "OwnFileRow", "OwnFilesAre", "RemarkRow"]
 
 _Bytes = Annotated[bytes, Meta(max_length=64 << 10)]
 """Paths travel as the file system has them: not all are text."""
@@ -26,10 +26,11 @@ class ListOwnFiles(Struct, frozen=True, kw_only=True, array_like=True):
     hidden: bool
     first: UInt
     split_bytes: UInt = 0
+    with_digests: bool = False
 
 
 class OwnFileRow(Struct, frozen=True, kw_only=True, array_like=True):
-    """As `mapreduce.records.inputs.machine_files.OwnFile`."""
+    """As `mapreduce.records.inputs.machine_files.OwnFile`. It has a `digest` if the client has asked."""
 
     path: _Bytes
     size_bytes: UInt
@@ -39,6 +40,17 @@ class OwnFileRow(Struct, frozen=True, kw_only=True, array_like=True):
     place: _Bytes
     head: _Bytes
     changed_ns: Int64 = 0
+    digest: Hex = ""
+
+
+class MachineRow(Struct, frozen=True, kw_only=True, array_like=True):
+    """A peer's machine, which the ring expects unless the row `is_released`; see `p2p.files.machines`."""
+
+    node: MemberId
+    address: Text = ""
+    host: Text = ""
+    incarnation: UInt = 0
+    is_released: bool = False
 
 
 class RemarkRow(Struct, frozen=True, kw_only=True, array_like=True):
@@ -50,7 +62,10 @@ class RemarkRow(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class OwnFilesAre(Struct, frozen=True, kw_only=True, array_like=True):
-    """Some of `total` files. `is_pending`: ask again. `problem`: why there is no listing."""
+    """Some of `total` files. `is_pending`: ask again. `problem`: why there is no listing.
+
+    The first page also has the `machines` that the peer knows of.
+    """
 
     number: UInt
     node: MemberId
@@ -60,6 +75,7 @@ class OwnFilesAre(Struct, frozen=True, kw_only=True, array_like=True):
     total: UInt = 0
     rows: Many[OwnFileRow] = ()
     remarks: Few[RemarkRow] = ()
+    machines: Many[MachineRow] = ()
 
 
 OWN_FILE_KINDS = exchange(210, ListOwnFiles, OwnFilesAre, Role.SUBMIT)

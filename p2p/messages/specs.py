@@ -50,12 +50,12 @@ def spec_digest(packed: bytes) -> str:
 
 def are_alike(one: JobSpec, other: JobSpec) -> bool:
     """Return whether two specs describe the same job, wherever its inputs and its code are."""
+    if one.plan.input_contents != other.plan.input_contents:
+        return False
     one, other = _without_locations(one), _without_locations(other)
     first = one.plan.reuse
     second = other.plan.reuse
     if first and second and first.input_bytes == second.input_bytes:
-        if first.input_digest and second.input_digest and first.input_digest != second.input_digest:
-            return False
         # The later plan reuses what the earlier one has computed, and lacks the items of those tasks.
         items = other.items if len(other.items) == len(one.items) else one.items
         other = replace(other, plan=replace(one.plan, out_format=other.plan.out_format), items=items)
@@ -88,4 +88,5 @@ def _without_locations(spec: JobSpec) -> JobSpec:
         awaits_reader=False,
         cache_versions=(),
         lists_failure=False,
+        runs_once=False,
     )

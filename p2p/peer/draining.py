@@ -23,7 +23,7 @@ from membership.swim.swim import Swim
 from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.service import Effect, EngineService, LeftHere, Origin, Reply, Say, Service
-from p2p.files.absences import REPAIR_AFTER_META
+from p2p.files.absences import DRAINED, REPAIR_AFTER_META
 from p2p.messages.ring import AskDrain, DrainIs
 from p2p.transport.interface import Connection
 
@@ -102,11 +102,10 @@ class Draining(Service):
         return (Say(target.id, target.address, replace(question, number=self._number)),)
 
     def _withdraw_wait(self, now: float) -> Sequence[Effect]:
-        meta = dict(self._swim.me.meta)
-        if not self.is_wanted or self._swim.stopped or REPAIR_AFTER_META not in meta:
+        if not self.is_wanted or self._swim.stopped:
             return ()
-        del meta[REPAIR_AFTER_META]
-        return self._swim.update_self(now, meta=tuple(meta.items()))
+        meta = {**dict(self._swim.me.meta), REPAIR_AFTER_META: DRAINED}
+        return self._swim.update_self(now, meta=tuple(sorted(meta.items())))
 
     def _answer(self, question: AskDrain) -> DrainIs:
         too_few = self._too_few()

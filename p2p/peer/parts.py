@@ -342,7 +342,7 @@ class EngineParts:
         )
         self.results.on_check = self.releases.repeat
         self.releases.listeners += unfetched.on_released, self.traces.on_released
-        self.listings = Listings(self.me)
+        self.listings = Listings(self.me, self.ring_files.shortfalls.machines)
         kept_search = KeptSearch(self.ring_files.catalogue, store)
         self.ring_files.blocks.on_file_changed = kept_search.file_changed
         self.hooked += [

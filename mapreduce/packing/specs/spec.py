@@ -203,8 +203,7 @@ class Reuse(Struct, frozen=True, kw_only=True, array_like=True):
         tally: See `mapreduce.engines.protocol.tallies`.
         has_names: The job has asked for reuse, so its report says how much there was.
         input_bytes: It counts the input of the whole job.
-        input_digest: It covers the names and sizes of all the job's input files, and of its items. Release
-            0.3 left it empty.
+        input_digest: It is unused, and keeps its position for stored specs.
     """
 
     tally: Counters = field(default_factory=dict)

@@ -33,7 +33,7 @@ from mapreduce.records.inputs.sniffing import packed_with
 from mapreduce.records.inputs.store_connection import Connection, protocols_of
 from mapreduce.records.inputs.web import CODEC_OF_ENCODING, MAX_VERSION_CHARS, WebFile, probe
 
-__all__ = ["open_remote", "version_of", "why_unreachable"]
+__all__ = ["content_tag", "open_remote", "version_of", "why_unreachable"]
 
 # A peer has to answer within ten seconds whether it can read a job's inputs.
 CHECK_RETRY_LIMIT_S = 4.0
@@ -44,6 +44,7 @@ _VERSION_DETAILS = (
     *("generation", "ETag", "etag", "CRC", "mtime", "modificationTime", "modify", "created"),
     *("blob_id", "xet_hash", "sha", "LastModified", "last_modified"),
 )
+_TIME_DETAILS = ("mtime", "modificationTime", "modify", "created", "LastModified", "last_modified")
 # The Hub limits the number of downloads, so up to this size a file is one request.
 SMALL_HUB_FILE_BYTES = 8 << 20
 
@@ -96,6 +97,14 @@ def version_of(info: Mapping[str, Any]) -> str:
     # A listing and `info` may differ in form: a time or its number, an ETag with or without quotes.
     value = value.timestamp() if isinstance(value, datetime) else str(value).strip('"')
     return f"{info.get('size')} {detail} {value}"[:MAX_VERSION_CHARS]
+
+
+def content_tag(version: str) -> str:
+    """Return the ETag or the like in any server's version of a file; "" if it has only a time."""
+    if "|" in version:
+        return version.partition("|")[2]
+    detail, _, value = version.partition(" ")[2].partition(" ")
+    return "" if detail in _TIME_DETAILS else value
 
 
 def _differ(version: str, other: str) -> bool:

@@ -37,11 +37,12 @@ from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
 from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
-from mapreduce.plan import DEFAULT_REPLICAS
+from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_STEP
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_on_peers, is_ring
 from mapreduce.records.inputs.split_planning import InputSource, expand
+from mapreduce.reports.report.waits import Wait
 from mapreduce.system.sharing.lazy_share import current_share
 from p2p.client.resubmitting.draft import Draft, PackedParams
 from p2p.client.sending.in_place import InPlace
@@ -93,6 +94,7 @@ class GivenInputs:
         self._new_directory = partial(new_directory, self._draft.stack, options)  # an upload reads them
         self._side_blobs: Sequence[Blob] = ()
         self._not_in_place: set[str] = set()
+        self._contents = ""
         self.sources: list[InputSource] = []
         self.remarks = self._draft.remarks
         self.workers = ("", False)
@@ -194,7 +196,17 @@ class GivenInputs:
         self, job: PlannedJob, code: JobCode, submit: Callable[[bytes], q.Submitted]
     ) -> q.Submitted:
         """Submit the job, without the peers that cannot load it."""
+        # A launch draws its id at random, so no second spec has it.
+        if self._options["job_id"] and LAUNCH_STEP not in job.steps and not self._contents:
+            self._contents = self._digest_contents()
         return submitted_to_fit_peers(partial(self._offered, job, code, submit))
+
+    def _digest_contents(self) -> str:
+        from p2p.client.sending.input_contents import contents_digest
+
+        on_peers = (self.ring.digests if self.ring else {}) | (self.peers.digests if self.peers else {})
+        with Wait("reading the inputs to compare them under the job's id"):
+            return contents_digest(self.sources, self.side_inputs, on_peers)
 
     def _offered(
         self, job: PlannedJob, code: JobCode, submit: Callable[[bytes], q.Submitted], unfit: Unfit
@@ -227,6 +239,7 @@ class GivenInputs:
                     stays_loaded=stays_loaded,
                     has_rival=self._draft.has_rival,
                     unfit=unfit,
+                    input_contents=self._contents,
                 )
                 ticket = current_share()
                 if ticket is not None:
@@ -340,14 +353,11 @@ class GivenInputs:
 
     def bring_side_files(self, job: PlannedJob) -> None:
         """Put the side files on the ring that do not fit into the spec."""
-        from p2p.client.sending.side_inputs import may_use_blobs, side_inputs_of
+        from p2p.client.sending.side_inputs import side_inputs_of
 
         files_before = self.ring.brought_count if self.ring is not None else 0
         blobs_before = len(self.ring.blobs) if self.ring is not None else 0
-        prefers_blobs = may_use_blobs(self._options["job_id"], job.steps)
-        self.side_inputs = side_inputs_of(
-            job.side_files, self._opened_ring, self._new_directory, prefers_blobs
-        )
+        self.side_inputs = side_inputs_of(job.side_files, self._opened_ring, self._new_directory)
         if self.ring is not None:
             self.side_uploads = self.ring.brought_count - files_before
             self._side_blobs = self.ring.blobs[blobs_before:]

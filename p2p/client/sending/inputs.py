@@ -86,6 +86,7 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
     Attributes:
         brought: The inputs with these names were put on the ring.
         blobs: They hold the other inputs of this machine, in the order of their tasks.
+        digests: It identifies the content of each file that `expand` has found, by its path.
     """
 
     _jobs: JobClient
@@ -100,6 +101,7 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
         self._extents: dict[str, RingPath] = {}  # by local path, at which planning reads them
         self.brought: list[str] = []
         self.blobs: list[Blob] = []
+        self.digests: dict[str, str] = {}
 
     def __exit__(self, *_: object) -> None:
         self._client.close()
@@ -117,6 +119,7 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
         path = ring_path_of(entry)
         splittable = codec_of(entry.name) is None
         self._paths[str(path)] = path
+        self.digests[str(path)] = xxhash.xxh3_128_hexdigest(entry.digests)
         return InputSource(
             path=str(path), name=RING + entry.name, size_bytes=path.size_bytes, splittable=splittable
         )

@@ -11,12 +11,12 @@ a peer                                                      the submission
 lists files                                                 reads them there, in the order of host and path
 lists a file that another peer has listed                   reads it once, on either of them
 lists nothing                                               warns; fails if no peer lists anything
-has left the ring in good order                             warns
-is dead or silent, or cannot list                           fails, and names it
+was drained, or given up with `forget-absent`               leaves it out
+is dead, silent or shut down, or cannot list                fails, and names it
 ==========================================================  ===============================================
 
-A dead, silent or departed peer does not count if another one with its host name and address answers. The ring
-forgets dead peers after `SwimConfig.reap_after_s`, so the hosts that are read are always reported.
+An absent peer does not count if another one with its host name and address answers. Membership forgets absent
+peers, so each listing also says which machines its peer expects (`p2p.files.machines`).
 
 A source's path is an `Identified` one, which this machine cannot open by mistake. Planning looks at a
 temporary file with the beginning of the real one instead.
@@ -47,15 +47,17 @@ from mapreduce.records.inputs.names import PEERS, codec_of, shown
 from mapreduce.records.inputs.remarks import Remark, Remarks
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.plain_text import counted, size_text, some_of
-from membership.view import Member, NodeId, Status
+from membership.view import Member, NodeId
 from p2p.client.connection import PATIENCE_S, RENEW_S, Client, Timeout
 from p2p.errors import NoPeerReached
-from p2p.messages.own_files import ListOwnFiles, OwnFileRow, OwnFilesAre
+from p2p.files import machines
+from p2p.messages.own_files import ListOwnFiles, MachineRow, OwnFileRow, OwnFilesAre
 from p2p.transport.addresses import host_of
 
 __all__ = ["PeerSources"]
 
 LISTING_LIMIT_S = 600.0
+DIGESTS_LIMIT_S = 6 * 3600.0  # for a listing that reads all its files
 FIRST_PAUSE_S = 0.005
 LONGEST_PAUSE_S = 0.25
 _named = partial(some_of, most=10)
@@ -68,6 +70,7 @@ class Listed:
     member: Member
     rows: list[OwnFileRow] = field(default_factory=list)
     last: OwnFilesAre | None = None
+    machines: list[MachineRow] = field(default_factory=list)
 
     @property
     def host(self) -> str:
@@ -89,6 +92,9 @@ class PeerSources:
         client: A separate connection is made to the same ring.
         directory: Temporary files go there.
         tell: It receives lines for the user.
+
+    Attributes:
+        digests: For a job with a chosen id, it identifies the content of each source, by its path.
     """
 
     def __init__(self, client: Client, directory: str, tell: Callable[[str], Any]) -> None:
@@ -97,6 +103,7 @@ class PeerSources:
         self._tell = tell
         self._files: dict[str, _File] = {}  # by the path of its source, and by that of its head
         self._paths: dict[str, str] = {}  # on the peer, by the same keys
+        self.digests: dict[str, str] = {}
 
     def expand(
         self, given: str, job: PlannedJob, options: SubmitOptions, remarks: Remarks
@@ -115,10 +122,12 @@ class PeerSources:
             hidden=options["hidden"],
             first=0,
             split_bytes=min(options["split_bytes"], SAMPLE_SPLIT_BYTES, *filter(None, of_steps)),
+            with_digests=bool(options["job_id"]),
         )
         with _ListingClient(self._client.keys, self._client.addresses) as client:
             members = client.ask_members().members
-            listings = client.listings(given, chosen(given, members, self._warn), question)
+            listings = client.listings(given, chosen(given, members), question)
+        check_none_is_absent(given, listings)
         return self.sources(given, listings, remarks)
 
     def sources(self, given: str, listings: Sequence[Listed], remarks: Remarks) -> list[InputSource]:
@@ -143,6 +152,7 @@ class PeerSources:
         # Cloned machines have equal identities, so the key is numbered.
         key = f"{Identified(identity, str(len(self._files)))}{path}"
         self._files[key] = file
+        self.digests[key] = row.digest
         self._paths[key] = str(Identified(identity, path))
         name = f"{file.host}:{path}"
         return InputSource(path=key, name=name, size_bytes=row.size_bytes, splittable=codec_of(path) is None)
@@ -225,7 +235,7 @@ def _parsed(given: str) -> tuple[list[str], str]:
     return hosts.split(",") if hosts else [], pattern
 
 
-def chosen(given: str, members: Sequence[Member], warn: Callable[[str], Any]) -> list[Member]:
+def chosen(given: str, members: Sequence[Member]) -> list[Member]:
     """Return the members to ask for an input; see the module's table.
 
     Raises:
@@ -239,23 +249,38 @@ def chosen(given: str, members: Sequence[Member], warn: Callable[[str], Any]) ->
     wanted = [one for one in members if not hosts or _names(one).intersection(hosts)]
     living = [one for one in wanted if one.status.in_ring]
     served = set(map(_machine, living))
-    for member in wanted:
-        if _machine(member) in served:
-            continue
-        if member.status is Status.LEFT and not hosts:
-            warn(f"{shown(given)}: {_peer(member)} has left the ring, so its files are not read")
-        else:
+    for member in wanted if hosts else ():
+        if _machine(member) not in served:
             raise _unreachable(given, member, "is down", living)
     return living
 
 
+def check_none_is_absent(given: str, listings: Sequence[Listed]) -> None:
+    """Raise `NoPeerReached` if an input names no hosts, and some peer expects a machine that was not read."""
+    if _parsed(given)[0]:
+        return
+    here = [listed.member for listed in listings]
+    missed = machines.absent((row for listed in listings for row in listed.machines), here)
+    if missed:
+        peers = _named([f"peer {row.node} on {shown(row.host or row.address)}" for row in missed])
+        raise NoPeerReached(
+            f"not submitted: {shown(given)}: the files of {peers} would be missing; bring each absent "
+            f"machine back, give it up with 'ringreduce forget-absent'{_naming(given, set(map(_host, here)))}"
+        )
+
+
 def _unreachable(given: str, member: Member, problem: str, living: Sequence[Member]) -> NoPeerReached:
-    others = ",".join(sorted(set(map(_host, living)) - {_host(member)}))
-    remedy = f", or name the other hosts: '{shown(f'{PEERS}{others}:{_parsed(given)[1]}')}'" if others else ""
+    remedy = _naming(given, set(map(_host, living)) - {_host(member)})
     return NoPeerReached(
         f"not submitted: {shown(given)}: {_peer(member)} {problem}, so its files would be missing; "
         f"bring it back{remedy}"
     )
+
+
+def _naming(given: str, hosts: set[str]) -> str:
+    """Return the advice to read only these hosts."""
+    narrowed = f"{PEERS}{','.join(sorted(hosts))}:{_parsed(given)[1]}"
+    return f", or name the other hosts: '{shown(narrowed)}'" if hosts else ""
 
 
 class _ListingClient(Client):
@@ -266,6 +291,7 @@ class _ListingClient(Client):
         listings = [Listed(member) for member in members]
         waiting = {listing.member.id: listing for listing in listings}
         began = time.monotonic()
+        limit_s = DIGESTS_LIMIT_S if question.with_digests else LISTING_LIMIT_S
         heard_at = dict.fromkeys(waiting, began)
         ask_at = dict.fromkeys(waiting, began)
         pages: dict[int, int] = {}  # by number: an answer to a repeated question is as good as the first
@@ -278,7 +304,7 @@ class _ListingClient(Client):
                     listings.remove(waiting.pop(node))
                     if all(_machine(other.member) != _machine(listed.member) for other in listings):
                         raise _unreachable(given, listed.member, "does not answer", members)
-                elif now - began > LISTING_LIMIT_S:
+                elif now - began > limit_s:
                     raise _unreachable(given, listed.member, "does not finish its listing", members)
                 elif now >= ask_at[node]:
                     asked = self._numbered(structs.replace(question, first=len(listed.rows)))
@@ -294,6 +320,7 @@ class _ListingClient(Client):
                     ask_at[answer.node] = now + min(LONGEST_PAUSE_S, FIRST_PAUSE_S + (now - began) / 4)
                 elif pages.get(answer.number) == len(listed.rows):
                     listed.rows += answer.rows
+                    listed.machines += answer.machines
                     listed.last = answer
                     ask_at[answer.node] = now
                     if answer.problem:

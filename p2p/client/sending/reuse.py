@@ -30,7 +30,6 @@ from mapreduce.engines.protocol.tallies import BAD_RECORDS, summed
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.packing.specs.options import SubmitOptions, with_defaults
 from mapreduce.packing.specs.spec import InputSplit, JobSpec, KeptPart, Reuse, StepPlan
-from mapreduce.packing.specs.step_inputs import is_from_memory
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
@@ -94,12 +93,6 @@ class SwarmReuse:
             self._kept.restore(self._store)
         splits = {step.name: list(map(_split_of, step.splits)) for step in spec.plan.steps}
         files = sorted((name, zlib.crc32(content)) for name, content in spec.code.files.items())
-        self._inputs = digest(
-            [
-                (source.name, source.size_bytes, is_from_memory(source) and source.version)
-                for source in sources
-            ]
-        )
         awaited: set[tuple[str, int]] = set()
         while True:  # ends: it waits for each stage of the other jobs once
             with self._store.lock:
@@ -159,7 +152,6 @@ class SwarmReuse:
             tally=summed(plan.reused.values()),
             has_names=plan.has_names,
             input_bytes=sum(split.size_bytes for step in plan.every.values() for split in step.splits),
-            input_digest=self._inputs,
             output_bytes=sum(part.size_bytes for part in last.parts.values()),
             output_records=sum(part.records for part in last.parts.values()),
         )

@@ -1,10 +1,10 @@
 """A job's side files that travel by way of the ring, and not in its spec.
 
-These are directories, `ring:NAME`, and the largest files if all together exceed the spec's limit. They travel
+These are directories, `ring:NAME`, and the largest files if all together exceed a megabyte. They travel
 like inputs (`p2p.client.sending.inputs`); `p2p.files.blobs.side_copies` is the other end.
 
-With blobs, the files of a directory travel apart, so that one edit does not resend the others. A tar file
-holds what a spec cannot list: folders, executables, and the smallest files beyond `MAX_SIDE_FILES`.
+The files of a directory travel apart, so that one edit does not resend the others. A tar file holds
+what a spec cannot list: folders, executables, and the smallest files beyond `MAX_SIDE_FILES`.
 
 Reads side files, and makes temporary files.
 """
@@ -12,7 +12,7 @@ Reads side files, and makes temporary files.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from itertools import accumulate
 from typing import TYPE_CHECKING
 
@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from mapreduce.errors import InputError
 from mapreduce.packing.specs.spec import MAX_SIDE_BYTES, MAX_SIDE_FILES, SideInput
 from mapreduce.packing.user_code.relative_paths import side_file_paths
-from mapreduce.plan import LAUNCH_STEP
 from mapreduce.records.inputs.local_files import has_magic
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.records.inputs.split_planning import InputSource
@@ -29,31 +28,20 @@ from mapreduce.records.inputs.split_planning import InputSource
 if TYPE_CHECKING:
     from p2p.client.sending.inputs import RingSources
 
-__all__ = ["may_use_blobs", "side_inputs_of"]
+__all__ = ["side_inputs_of"]
 
 MAX_UNCACHED_BYTES = 1 << 20  # a spec is sent for every job, a blob only once
-
-
-def may_use_blobs(job_id: str | None, steps: Collection[str]) -> bool:
-    """Return `prefers_blobs` for a job.
-
-    Peers compare the specs of one chosen id. That covers the content of side files only in the spec. But a
-    launch draws its id at random, so no second spec has it.
-    """
-    return not job_id or LAUNCH_STEP in steps
 
 
 def side_inputs_of(
     side_files: Mapping[str, str],
     ring: Callable[[], RingSources],
     directory: Callable[[], str],
-    prefers_blobs: bool,
 ) -> tuple[SideInput, ...]:
     """Find or put the side files on the ring that do not fit into the spec.
 
     Args:
         ring, directory: They give the submission's ring files, and a directory for temporary files.
-        prefers_blobs: If true, as much as possible is sent in a form that peers can cache.
 
     Raises:
         InputError: one is missing or cannot be read.
@@ -63,9 +51,9 @@ def side_inputs_of(
     found = [one for name, given in on_ring.items() for one in _of_ring(name, given, ring())]
     if len(found) + len(local) > MAX_SIDE_FILES:
         raise InputError(f"the side files are more than {MAX_SIDE_FILES:,} files: combine them")
-    spec_bytes = min(MAX_SIDE_BYTES, MAX_UNCACHED_BYTES) if prefers_blobs else MAX_SIDE_BYTES
+    spec_bytes = min(MAX_SIDE_BYTES, MAX_UNCACHED_BYTES)
     uploads = [SideInput(name=name, path=local[name]) for name in _too_large(local, spec_bytes)]
-    free_rows = MAX_SIDE_FILES - len(found) - len(local) if prefers_blobs else 0
+    free_rows = MAX_SIDE_FILES - len(found) - len(local)
     for name, path in local.items():
         if os.path.isdir(path):
             from mapreduce.packing.user_code.side_directories import pack_directory

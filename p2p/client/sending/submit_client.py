@@ -271,7 +271,7 @@ class SubmitClient(JobClient):
             warnings += [line for line in answer.warnings if line not in warnings]
             warned_of += answer.warned_of
         elif question.job and not answer.reason:
-            warnings.append(f"job {job} already exists: it is not run again, even if its inputs have changed")
+            tell(f"job {job} already exists with the same code and input: it is not run again")
         for peer in answer.peers:
             self._learn(peer)
         if answer.reason == SubmitReason.QUORUM and request.may_have_begun:

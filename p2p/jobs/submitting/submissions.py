@@ -60,7 +60,7 @@ from p2p.jobs.groups import first_group, shortfall
 from p2p.jobs.results.lifetimes import JobLifetimes
 from p2p.jobs.submitting import chosen_ids
 from p2p.jobs.submitting.uploads import Uploads
-from p2p.jobs.submitting.vetting import CONTESTED, VET_LIMIT_S, JobVetting, extra_time_s, id_taken, sendable
+from p2p.jobs.submitting.vetting import CONTESTED, VET_LIMIT_S, JobVetting, extra_time_s, sendable
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.inquiries import Vetted
@@ -153,7 +153,7 @@ class JobSubmissions(JobPart):
         if (answer := self._answer_if_known(job, digest, packed)) is not None:
             self._tell_client(client, answer)
             return
-        if (answer := self._refusal_by_ring(submit, job)) is not None:
+        if (answer := self._refusal_by_ring(submit, job, spec.plan)) is not None:
             self._tell_client(client, answer)
             return
         if not self._vetting.reserve(job, digest, submit.nonce, now):
@@ -166,14 +166,15 @@ class JobSubmissions(JobPart):
         members = self._vetting.keepers(job)
         if members is None:
             return None
-        if self._vetting.is_another(job, digest, packed):
-            return Submitted(number=0, job=job, reason=SubmitReason.TAKEN, text=id_taken(job))
+        if text := self._vetting.why_taken(job, digest, packed):
+            return Submitted(number=0, job=job, reason=SubmitReason.TAKEN, text=text)
         return Submitted(number=0, job=job, members=members)
 
-    def _refusal_by_ring(self, submit: q.Submit, job: str) -> Submitted | None:
+    def _refusal_by_ring(self, submit: q.Submit, job: str, plan: JobPlan) -> Submitted | None:
         """Return a refusal if the job's chosen id cannot be checked."""
         view = self._context.view
-        if submit.job and (text := chosen_ids.refusal(self._context.swim.me, view, self._known())):
+        me = self._context.swim.me
+        if submit.job and (text := chosen_ids.refusal(me, view, self._known(), runs_once=plan.runs_once)):
             return Submitted(number=0, job=job, reason=SubmitReason.QUORUM, text=text)
         return None
 

@@ -53,7 +53,7 @@ from p2p.storage.segments import SPEC_STAGE, DamagedSegment, Located
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
 
-__all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "extra_time_s", "id_taken", "sendable", "stored_spec"]
+__all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "extra_time_s", "sendable", "stored_spec"]
 
 VET_LIMIT_S = 10.0
 BUILD_WAIT_S = 4.0
@@ -204,15 +204,22 @@ class JobVetting(JobPart):
             return heard.members
         return () if self._lifetimes.is_over(job) else None  # its result may outlive its group
 
-    def is_another(self, job: str, digest: str, packed: bytes) -> bool:
-        """Whether the job that exists under an id is another one than is submitted now."""
+    def why_taken(self, job: str, digest: str, packed: bytes) -> str:
+        """Return a refusal if the job that exists under an id is not the one that is submitted, else ""."""
         held = stored_spec(self._store, job)
         if held is None or spec_digest(held) == digest:
-            return False
+            return ""
         try:
-            return not packed or not are_alike(unpack_spec(held), unpack_spec(packed))
-        except (MalformedFrame, NewerFormat, ValueError):
-            return True
+            first, again = unpack_spec(held), unpack_spec(packed)
+            if are_alike(first, again):
+                return ""
+        except (MalformedFrame, NewerFormat, ValueError):  # a large spec is not sent along
+            return _id_taken(job, "")
+        if first.plan.input_contents == again.plan.input_contents:
+            return _id_taken(job, "")
+        if first.plan.input_contents:
+            return _id_taken(job, ", and its input differs")
+        return _id_taken(job, ", and has no digest of its input to compare")
 
     def _expect_birth(self, job: str, now: float) -> None:
         """Expire the spec unless the job's record is created in time."""
@@ -241,9 +248,9 @@ class JobVetting(JobPart):
         if (members := self.keepers(job)) is not None:
             reason = SubmitReason.KNOWN
             text = " ".join(members)
-            if self.is_another(job, message.spec_digest, message.spec):
+            if refusal := self.why_taken(job, message.spec_digest, message.spec):
                 reason = SubmitReason.TAKEN
-                text = id_taken(job)
+                text = refusal
         elif not self.reserve(job, message.spec_digest, message.nonce, now):
             reason = SubmitReason.BUSY
             text = CONTESTED
@@ -420,9 +427,8 @@ def stored_spec(store: Store, job: str) -> bytes | None:
         return None
 
 
-def id_taken(job: str) -> str:
-    """Return the refusal of a submission whose id belongs to another job."""
-    return f"another job has the id {job}: 'ringreduce attach' follows it; a new job needs a new id"
+def _id_taken(job: str, detail: str) -> str:
+    return f"another job has the id {job}{detail}: 'ringreduce attach' follows it; a new job needs a new id"
 
 
 def extra_time_s(plan: JobPlan, spec_bytes: int) -> float:

@@ -5,13 +5,12 @@ from unittest.mock import Mock
 
 import pytest
 
-from mapreduce.plan import LAUNCH_STEP
 from mapreduce.records.inputs.names import codec_of
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.system.changes.contents import FileChanged
 from p2p.client.blobs.client import BlobClient
 from p2p.client.sending.inputs import RingSources
-from p2p.client.sending.side_inputs import may_use_blobs, side_inputs_of
+from p2p.client.sending.side_inputs import side_inputs_of
 from p2p.client.sending.upload import Upload
 
 
@@ -28,7 +27,7 @@ def test_an_input_that_is_also_a_side_file_keeps_its_extension(client: Mock, tmp
     (folder / "rows.gz").write_bytes(bytes(100_000))
     (source,) = expand([str(folder)])
     with RingSources(client, Mock(), print, print) as ring:
-        side_inputs_of({"data": str(folder)}, lambda: ring, lambda: str(tmp_path), prefers_blobs=True)
+        side_inputs_of({"data": str(folder)}, lambda: ring, lambda: str(tmp_path))
         assert codec_of(ring.path_of(source)) == codec_of(source.path)
 
 
@@ -41,18 +40,14 @@ def test_a_local_input_that_a_peer_lacks_is_sent_without_complaint(client: Mock,
     assert told == []
 
 
-@pytest.mark.parametrize(("step", "members"), [(LAUNCH_STEP, {"", "data", "script.py"}), ("count", {""})])
-def test_a_launch_sends_the_files_of_a_folder_apart_although_it_brings_its_id(
-    client: Mock, tmp_path: Path, step: str, members: set[str]
-) -> None:
+def test_the_files_of_a_folder_travel_apart(client: Mock, tmp_path: Path) -> None:
     folder = tmp_path / "project"
     folder.mkdir()
     for name in ("data", "script.py"):
         (folder / name).write_text(name)
-    prefers_blobs = may_use_blobs("0" * 32, [step])
     with RingSources(client, Mock(), print, print) as ring:
-        sent = side_inputs_of({"project": str(folder)}, lambda: ring, lambda: str(tmp_path), prefers_blobs)
-    assert {one.member for one in sent} == members
+        sent = side_inputs_of({"project": str(folder)}, lambda: ring, lambda: str(tmp_path))
+    assert {one.member for one in sent} == {"", "data", "script.py"}
 
 
 @pytest.mark.parametrize(("lacking_bytes", "fails"), [([5, 0], False), ([5] * 100, True)])

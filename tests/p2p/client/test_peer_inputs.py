@@ -18,9 +18,9 @@ from mapreduce.records.readers import Csv
 from membership.features import said_of_us
 from membership.view import Member, NodeId, Status
 from p2p.client.local_swarm import LocalSwarm
-from p2p.client.sending.peer_inputs import Listed, PeerSources, _parsed, chosen
+from p2p.client.sending.peer_inputs import Listed, PeerSources, _parsed, check_none_is_absent, chosen
 from p2p.errors import NoPeerReached
-from p2p.messages.own_files import OwnFileRow, OwnFilesAre
+from p2p.messages.own_files import MachineRow, OwnFileRow, OwnFilesAre
 
 GIVEN = "peers:/logs/*"
 
@@ -87,17 +87,20 @@ def test_no_match_anywhere_is_an_error(tmp_path: Path) -> None:
         splits(tmp_path, listed("a", "m1"), listed("b", "m2"))
 
 
-def test_a_dead_machine_stops_the_submission_unless_the_others_are_named() -> None:
+def test_a_named_host_must_be_up() -> None:
     members = [member("a", "m1"), member("b", "m2", Status.DEAD), member("c", "m1", Status.DEAD)]
     with pytest.raises(NoPeerReached, match=r"peer b on m2 is down.*'peers:m1:/logs/\*'"):
-        chosen(GIVEN, members, print)
-    assert chosen("peers:m1:/logs/*", members, print) == members[:1]
+        chosen("peers:m1,m2:/logs/*", members)
+    assert chosen("peers:m1:/logs/*", members) == members[:1]
 
 
-def test_a_machine_that_has_left_is_reported() -> None:
-    warnings: list[str] = []
-    chosen(GIVEN, [member("a", "m1"), member("b", "m2", Status.LEFT)], warnings.append)
-    assert warnings == [f"{GIVEN}: peer b on m2 has left the ring, so its files are not read"]
+def test_a_machine_that_any_peer_misses_stops_the_submission_unless_the_others_are_named() -> None:
+    listings = [listed("a", "m1"), listed("c", "m3")]
+    check_none_is_absent(GIVEN, listings)
+    listings[1].machines.append(MachineRow(node=NodeId("b"), address="10.0.0.2:7700", host="m2"))
+    with pytest.raises(NoPeerReached, match=r"peer b on m2 .*forget-absent.*'peers:m1,m3:/logs/\*'"):
+        check_none_is_absent(GIVEN, listings)
+    check_none_is_absent("peers:m1,m3:/logs/*", listings)
 
 
 @pytest.mark.parametrize(
@@ -110,7 +113,7 @@ def test_a_machine_that_has_left_is_reported() -> None:
 )
 def test_what_cannot_be_asked_is_refused_by_name(given: str, complaint: str) -> None:
     with pytest.raises(UsageError, match=complaint):
-        chosen(given, [member("a", "m1"), Member(NodeId("b"), "m2:7700")], print)
+        chosen(given, [member("a", "m1"), Member(NodeId("b"), "m2:7700")])
 
 
 def test_three_slashes_mean_the_same_as_one() -> None:

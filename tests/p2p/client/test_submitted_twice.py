@@ -78,16 +78,22 @@ def test_a_job_is_the_same_when_its_inputs_were_put_on_the_ring_meanwhile() -> N
 
 def test_jobs_that_keep_steps_differ_by_their_inputs_but_not_by_what_they_reuse() -> None:
     def keeping(name: str, digest: str, input_bytes: int = 7) -> JobSpec:
-        spec, reuse = spec_of(name, name), Reuse(input_bytes=input_bytes, input_digest=digest)
-        return replace(spec, plan=replace(spec.plan, reuse=reuse))
+        spec, reuse = spec_of(name, name), Reuse(input_bytes=input_bytes)
+        return replace(spec, plan=replace(spec.plan, reuse=reuse, input_contents=digest))
 
     first, reused = keeping("a", "of a"), ""  # the split of a reused task is blank
     assert are_alike(first, keeping(reused, "of a"))
     assert not are_alike(first, keeping("b", "of b"))
     assert not are_alike(first, keeping(reused, "of b"))
-    of_release_3 = ""
-    assert are_alike(first, keeping(reused, of_release_3))
-    assert not are_alike(first, keeping(reused, of_release_3, input_bytes=8))
+    assert not are_alike(first, keeping(reused, "of a", input_bytes=8))
+
+
+@pytest.mark.parametrize(("held", "is_alike"), [("aa", True), ("bb", False), ("", False)])
+def test_a_job_is_the_same_only_if_its_inputs_are_known_to_be_equal(held: str, is_alike: bool) -> None:
+    spec = spec_of("a", "a")
+    first = replace(spec, plan=replace(spec.plan, input_contents=held))
+    again = replace(spec, plan=replace(spec.plan, input_contents="aa", runs_once=True))
+    assert are_alike(first, again) == is_alike
 
 
 def test_a_job_is_the_same_from_another_directory() -> None:
