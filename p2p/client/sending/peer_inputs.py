@@ -256,29 +256,34 @@ def chosen(given: str, members: Sequence[Member]) -> list[Member]:
 
 
 def check_none_is_absent(given: str, listings: Sequence[Listed]) -> None:
-    """Raise `NoPeerReached` if an input names no hosts, and some peer expects a machine that was not read."""
-    if _parsed(given)[0]:
-        return
+    """Raise `NoPeerReached` if some peer expects a machine that the input includes, and that was not read."""
+    hosts, _ = _parsed(given)
     here = [listed.member for listed in listings]
-    missed = machines.absent((row for listed in listings for row in listed.machines), here)
+    missed = [
+        row
+        for row in machines.absent((row for listed in listings for row in listed.machines), here)
+        if not hosts or {shown(row.host), host_of(row.address)}.intersection(hosts)
+    ]
     if missed:
         peers = _named([f"peer {row.node} on {shown(row.host or row.address)}" for row in missed])
+        remedy = _naming(given, here, {shown(row.host) for row in missed})
         raise NoPeerReached(
             f"not submitted: {shown(given)}: the files of {peers} would be missing; bring each absent "
-            f"machine back, give it up with 'ringreduce forget-absent'{_naming(given, set(map(_host, here)))}"
+            f"machine back, give it up with 'ringreduce forget-absent'{remedy}"
         )
 
 
 def _unreachable(given: str, member: Member, problem: str, living: Sequence[Member]) -> NoPeerReached:
-    remedy = _naming(given, set(map(_host, living)) - {_host(member)})
+    others = [one for one in living if _machine(one) != _machine(member)]
     return NoPeerReached(
         f"not submitted: {shown(given)}: {_peer(member)} {problem}, so its files would be missing; "
-        f"bring it back{remedy}"
+        f"bring it back{_naming(given, others, {_host(member)})}"
     )
 
 
-def _naming(given: str, hosts: set[str]) -> str:
-    """Return the advice to read only these hosts."""
+def _naming(given: str, members: Sequence[Member], absent_hosts: set[str]) -> str:
+    """Return the advice to read only these members. One that shares an absent host's name goes by address."""
+    hosts = {host_of(one.address) if _host(one) in absent_hosts else _host(one) for one in members}
     narrowed = f"{PEERS}{','.join(sorted(hosts))}:{_parsed(given)[1]}"
     return f", or name the other hosts: '{shown(narrowed)}'" if hosts else ""
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce import Job
+from mapreduce.engines.ring.replicas.environment_rules import MACHINE_META
 from mapreduce.errors import InputError, UsageError
 from mapreduce.packing.specs.spec import InputSplit, JobCode
 from mapreduce.packing.specs.spec_building import DEFAULTS, spec_of
@@ -101,6 +102,14 @@ def test_a_machine_that_any_peer_misses_stops_the_submission_unless_the_others_a
     with pytest.raises(NoPeerReached, match=r"peer b on m2 .*forget-absent.*'peers:m1,m3:/logs/\*'"):
         check_none_is_absent(GIVEN, listings)
     check_none_is_absent("peers:m1,m3:/logs/*", listings)
+
+
+def test_a_name_that_an_absent_machine_shares_fails_and_the_advice_gives_addresses() -> None:
+    here = Listed(Member(NodeId("a"), "10.0.0.1:7700", meta=((MACHINE_META, "3.11 pi"),)))
+    here.machines.append(MachineRow(node=NodeId("b"), address="10.0.0.2:7700", host="pi"))
+    with pytest.raises(NoPeerReached, match=r"'peers:10\.0\.0\.1:/x'"):
+        check_none_is_absent("peers:pi:/x", [here])
+    check_none_is_absent("peers:10.0.0.1:/x", [here])
 
 
 @pytest.mark.parametrize(
