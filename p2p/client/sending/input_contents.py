@@ -28,7 +28,7 @@ from mapreduce.engines.kept.file_contents import Watched
 from mapreduce.packing.specs.spec import SideInput
 from mapreduce.plan import Split
 from mapreduce.records.inputs.identities import local_file
-from mapreduce.records.inputs.planned import reading_split
+from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_stored
 from p2p.client.sending.in_place import naming_the_file

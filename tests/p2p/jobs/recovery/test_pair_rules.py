@@ -10,10 +10,10 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
+from mapreduce import Job, Step
 from mapreduce.engines.protocol.generations import LEAST_LEAP, is_another_generation
 from mapreduce.engines.protocol.record import JobStatus, born
 from mapreduce.engines.ring.replicas.placement import FULL, KEEPS_RECORDS
-from mapreduce.job import Job, Step
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.specs.spec_building import spec_of
 from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
