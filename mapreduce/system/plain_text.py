@@ -13,6 +13,7 @@ import re
 from collections.abc import Sequence
 
 __all__ = [
+    "coloured_lines",
     "counted",
     "is_plain",
     "job_list",
@@ -33,6 +34,7 @@ _ACTIVE = (
 # Compiled when they are needed: every command imports this module, and most texts are printable.
 _IN_A_LINE = f"[{_ACTIVE}]"
 _IN_LINES = rf"(?![\n\t])[{_ACTIVE}]"
+_COLOUR = r"(\x1b\[[0-9;]*m|\r$)"
 
 
 def is_plain(text: str) -> bool:
@@ -48,6 +50,15 @@ def plain(text: str) -> str:
 def plain_lines(text: str) -> str:
     """Return a text of several lines, which may hold tabs, without anything else that a terminal obeys."""
     return re.sub(_IN_LINES, _shown, text.replace("\r\n", "\n"))
+
+
+def coloured_lines(text: str) -> str:
+    """Return `plain_lines` with its colours, which a program may have printed on purpose."""
+    if text.isprintable():
+        return text
+    pieces = re.split(_COLOUR, text)
+    pieces[::2] = map(plain_lines, pieces[::2])
+    return "".join(pieces)
 
 
 def size_text(size_bytes: float) -> str:

@@ -15,6 +15,7 @@ from contextvars import ContextVar
 from typing import Self
 
 from mapreduce.system.line_starts import say
+from mapreduce.system.own_secrets import hidden
 from mapreduce.system.peer_names import named, without_peers
 from mapreduce.system.plain_text import plain_lines
 
@@ -79,7 +80,7 @@ def warn(text: str, *, kind: str = "") -> None:
     kind = kind or without_peers(text)
     if kind in _kinds_of_session:
         return
-    text = named(text)
+    text = hidden(named(text))
     if text in _given:
         return
     if len(_given) >= MAX_REMEMBERED:

@@ -45,7 +45,8 @@ from mapreduce.packing.user_code.code import Code
 from mapreduce.system.machine import raise_descriptor_limit
 from mapreduce.tasks.child_output import Logged, Printed
 from mapreduce.tasks.child_process import Child, how_it_ended
-from mapreduce.tasks.loads import Load, SecretCode, packed_code
+from mapreduce.tasks.loads import Load, MaskedCode, packed_code
+from mapreduce.tasks.masking import masked
 from mapreduce.tasks.orders import (
     Answer,
     AnyOrder,
@@ -305,7 +306,7 @@ class ChildPool:
     def wait(self, timeout_s: float) -> Iterator[tuple[Child, Event]]:
         """Wait for something to happen and give what did."""
         for child, event in self._events(timeout_s):
-            yield child, child.code.masked(event) if isinstance(child.code, SecretCode) else event
+            yield child, masked(event, child.code.mask) if isinstance(child.code, MaskedCode) else event
 
     def _events(self, timeout_s: float) -> Iterator[tuple[Child, Event]]:
         ready: dict[int, Child] = {}

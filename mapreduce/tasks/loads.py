@@ -10,15 +10,17 @@ Shell: packs what child processes load.
 from __future__ import annotations
 
 import pickle
-from collections.abc import Callable
+from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
+
+from mapreduce.system.masks import Mask
+from mapreduce.system.own_secrets import own_mask
 
 if TYPE_CHECKING:
     from mapreduce.packing.user_code.code import Code
 
-__all__ = ["Load", "SecretCode", "packed_code"]
+__all__ = ["Load", "MaskedCode", "packed_code"]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -42,24 +44,19 @@ class Load:
     partitions: int = 1
 
 
-class SecretCode(bytes):
-    """The packed code of a job with variables; `masked` returns a child's event without their values."""
+class MaskedCode(bytes):
+    """The packed code of a job, with the mask for all that its children report."""
 
-    masked: Callable[[Any], Any]
+    mask: Mask
 
 
-def packed_code(code: Code, stand_in: object = None) -> bytes:
+def packed_code(code: Code, stand_in: object = None, secrets: Iterable[str] = ()) -> bytes:
     """Return a job's code as children take it; one object for all loads of a job.
 
     Args:
         stand_in: It is sent instead of `code`, and must unpickle as `code`.
+        secrets: The mask hides these, besides the job's variables and the secrets of this process.
     """
-    packed = pickle.dumps(pickle.dumps(stand_in or code))
-    if not code.environment.variables:
-        return packed
-    from mapreduce.reports.traces.redaction import Mask
-    from mapreduce.tasks.masking import masked
-
-    secret = SecretCode(packed)
-    secret.masked = partial(masked, mask=Mask(value for _, value in code.environment.variables))
-    return secret
+    packed = MaskedCode(pickle.dumps(pickle.dumps(stand_in or code)))
+    packed.mask = own_mask(dict(code.environment.variables), secrets)
+    return packed

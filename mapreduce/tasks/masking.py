@@ -1,7 +1,8 @@
-"""Keeps the values of a job's variables out of all that its children report or print.
+"""Passes all that a job's children report or print through its mask (`mapreduce.system.masks`).
 
-Counters and bad records are results, like the output, so they stay exact. Stack samples hold only names from
-the code. The client masks the outcomes of calls, since they hold pickles.
+Counters are results, like the output, so they stay exact. Stack samples hold only names from the code. The
+client masks the outcomes of calls, since they hold pickles. An error may quote a service, and Python prints
+an uncaught one as it is, so its control characters are escaped here too.
 
 Shell: knows the events of child processes.
 """
@@ -11,8 +12,10 @@ from __future__ import annotations
 from typing import Any, TypeVar
 
 from mapreduce.reports.traces.live import unpack_live
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
+from mapreduce.system.plain_text import coloured_lines, plain_lines
 from mapreduce.tasks.child_output import Logged, Printed
+from mapreduce.tasks.noticing.notices import URGENT, WARNING
 from mapreduce.tasks.orders import CallReport, TaskDone, TaskError, TaskProgress
 
 __all__ = ["masked"]
@@ -23,16 +26,16 @@ _TEXTS_OF = {"InputNotHere": ("message",)}
 
 
 def masked(event: _T, mask: Mask) -> _T:
-    """Return an event of `mapreduce.tasks.child_pool` without the values. Fields of a wrong type stay."""
+    """Return an event of `mapreduce.tasks.child_pool` without secrets. Fields of a wrong type stay."""
     if isinstance(event, Printed):
         return Printed(mask.text(event.text))  # type: ignore[return-value]
     if isinstance(event, Logged):
         from mapreduce.packing.user_code.inherited.log_records import rewritten
 
-        return Logged(rewritten(event.record, mask.text))  # type: ignore[return-value]
+        return Logged(rewritten(event.record, lambda text: coloured_lines(mask.text(text))))  # type: ignore[return-value]
     if isinstance(event, tuple):  # the child has died
         died: Any = event
-        return died._replace(output=mask.text(died.output), place=mask.text(died.place))  # type: ignore[no-any-return]
+        return died._replace(output=plain_lines(mask.text(died.output)), place=mask.text(died.place))  # type: ignore[no-any-return]
     if isinstance(event, TaskProgress) and isinstance(event.status, str):
         event.status = mask.text(event.status)
     if isinstance(event, TaskProgress) and (live := unpack_live(event.live)):
@@ -41,12 +44,32 @@ def masked(event: _T, mask: Mask) -> _T:
         for name in _TEXTS_OF.get(str(event.kind), ("message", "position", "traceback")):
             text = getattr(event, name)
             if isinstance(text, str):
-                setattr(event, name, mask.text(text))
+                setattr(event, name, plain_lines(mask.text(text)))
     if isinstance(event, CallReport) and isinstance(event.printed, bytes):
-        printed = mask.text(event.printed.decode(errors="surrogateescape"))
+        printed = mask.without_variables(event.printed.decode(errors="surrogateescape"))
         event.printed = printed.encode(errors="surrogateescape")
     if isinstance(event, TaskDone | CallReport) and isinstance(event.notices, list):
-        event.notices = [mask.text(line) if isinstance(line, str) else line for line in event.notices]
+        event.notices = [_notice(line, mask) if isinstance(line, str) else line for line in event.notices]
+    if isinstance(event, TaskDone | TaskError) and isinstance(event.left_out, list):
+        event.left_out = [
+            mask.without_secrets(one) if isinstance(one, str) else one for one in event.left_out
+        ]
     if isinstance(event, TaskDone | TaskError) and isinstance(event.measures, bytes):
-        event.measures = mask.packed(event.measures)
+        event.measures = _measures(event.measures, mask)
     return event
+
+
+def _notice(line: str, mask: Mask) -> str:
+    """The client looks for the paths and variables that a notice names, unless it is a warning."""
+    *head, subject = line.split("\t", 3)
+    if head and head[0] not in (WARNING, URGENT):
+        return mask.without_variables(line)
+    return "\t".join([*map(mask.without_variables, head), plain_lines(mask.text(subject))])
+
+
+def _measures(measures: bytes, mask: Mask) -> bytes:
+    if not mask.may_change(measures):
+        return measures
+    from mapreduce.reports.traces.redaction import with_masked_keys
+
+    return with_masked_keys(measures, mask.text, {})

@@ -12,6 +12,7 @@ import select
 import time
 from typing import Final
 
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import plain
 
 __all__ = ["JSON", "TEXT", "peer_logger"]
@@ -29,12 +30,13 @@ class _Lines(logging.Handler):
         self._form = form
         self._descriptor = descriptor
         self._dropped = 0
+        self._mask = own_mask()
 
     def format(self, record: logging.LogRecord) -> str:
         """Return a record as one line."""
         seconds = time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(record.created))
         stamp = f"{seconds}.{record.msecs:03.0f}Z"
-        text = plain(record.getMessage())
+        text = plain(self._mask.text(record.getMessage()))
         if self._form == TEXT:
             return f"{stamp} {record.levelname} {record.name} {text}"[:MAX_LINE_BYTES]
         fields = {"time": stamp, "level": record.levelname, "peer": record.name, "text": text}

@@ -41,12 +41,14 @@ from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.packing.specs.bundling import unbundle
 from mapreduce.packing.specs.package_choice import Choice, choose
 from mapreduce.packing.specs.spec import JobEnvironment, JobPlan, JobSpec
+from mapreduce.packing.specs.spec_secrets import secrets_of
 from mapreduce.packing.specs.unpacking import with_users_paths
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.package_store import PackageStore
 from mapreduce.packing.user_code.user_frames import near_path
 from mapreduce.plan import CACHE_SPOOL
 from mapreduce.records.values.columns import unpack_column
+from mapreduce.system.masks import secrets_among
 from mapreduce.system.whole_files import create_private, write_bytes
 from mapreduce.tasks.loads import packed_code
 from p2p.storage.removals import IN_PLACE, Removals
@@ -187,10 +189,11 @@ class JobFiles:
         values = unpack_column(spec.params.form, spec.params.data)
         if len(values) != len(spec.param_names):
             raise JobDefinitionError("the job has more parameters than names, or fewer")
+        params = dict(zip(spec.param_names, values, strict=True))
         opened = OpenedJob(
             plan=spec.plan,
-            code=packed_code(unbundled),
-            params=dict(zip(spec.param_names, values, strict=True)),
+            code=packed_code(unbundled, secrets=[*secrets_of(spec), *secrets_among(params)]),
+            params=params,
             side_files=side_files,
             private=_spellings(sources),
             root=code.root,

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import sys
+from collections import Counter
+from collections.abc import Mapping
 
 from mapreduce.plan import SCRIPT_EXIT_COUNTER
 from mapreduce.reports.traces.head import MAX_TRACEBACK_CHARS, Head
 from mapreduce.reports.traces.journal import MAX_FAILURE_CHARS
+from mapreduce.system.masks import without_credentials
 from membership.features import RELEASE
 from p2p.messages.jobs import JobView
 
@@ -37,7 +40,7 @@ def head_of(view: JobView) -> Head:
         summary=summary,
         stages=[(*stage.name.partition(" ")[::2], stage.done, stage.total) for stage in view.stages],
         events=[(event.at_s, event.kind, event.node, event.text) for event in view.events],
-        counters=dict(view.counters),
+        counters=_without_credentials(view.counters),
         versions={"ringreduce": RELEASE, "python": sys.version.split()[0]},
         traceback=view.failure.details[-MAX_TRACEBACK_CHARS:] if view.failure is not None else "",
     )
@@ -56,3 +59,11 @@ def _failure_text(view: JobView) -> str | None:
     if exit_code := view.counters.get(SCRIPT_EXIT_COUNTER):
         return f"the script ended with exit code {exit_code}"
     return None
+
+
+def _without_credentials(counters: Mapping[str, int]) -> dict[str, int]:
+    """A counter's name may quote a URL."""
+    shown: Counter[str] = Counter()
+    for name, count in counters.items():
+        shown[without_credentials(name)] += count
+    return dict(shown)

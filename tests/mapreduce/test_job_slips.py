@@ -19,6 +19,7 @@ from mapreduce.packing.user_code.code import replace_job
 from mapreduce.packing.user_code.finding import load
 from mapreduce.reports.traces.head import HEAD, pack_head, unpack_head
 from mapreduce.reports.traces.redaction import redacted
+from mapreduce.system.masks import Mask
 
 SETTINGS = {"max_attempts": 1, "task_timeout_s": 2.0, "fresh": True, "max_runtime_s": 3.0}
 
@@ -161,5 +162,5 @@ def test_the_page_of_a_failed_job_has_the_traceback(tmp_path: Path) -> None:
 
 def test_the_history_hides_parameters_in_a_traceback() -> None:
     head: Any = {"summary": {"failure": None}, "stages": [], "events": [], "counters": {}, "versions": {}}
-    parts = redacted({HEAD: pack_head({**head, "traceback": "KeyError: hunter2"})}, ["hunter2"])
+    parts = redacted({HEAD: pack_head({**head, "traceback": "KeyError: hunter2"})}, Mask(["hunter2"]))
     assert unpack_head(parts[HEAD])["traceback"] == "KeyError: ***"

@@ -33,7 +33,7 @@ from mapreduce.needs import MEMORY, amounts_of
 from mapreduce.packing.specs.options import RunOptions, output_style
 from mapreduce.packing.specs.step_inputs import task_inputs
 from mapreduce.packing.user_code.code import name_of
-from mapreduce.packing.user_code.environment import Environment
+from mapreduce.packing.user_code.environment import Environment, variables_of
 from mapreduce.plan import (
     DEFAULT_SPLIT_BYTES,
     ENOUGH_PARTITIONS,
@@ -57,6 +57,8 @@ from mapreduce.reports.report.idle_slots import few_slots_warning, why_idle
 from mapreduce.reports.report.job_report import job_report
 from mapreduce.reports.report.progress import Progress
 from mapreduce.reports.report.repeated_work import RepeatedWork
+from mapreduce.system.masks import secrets_among
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.child_pool import ChildPool
@@ -116,6 +118,7 @@ class JobRun:
         self._work = work
         self._disk = DiskWatch(work)
         self.params = {**job.params, **(options["params"] or {})}
+        self.mask = own_mask(variables_of(options["env"] or {}), secrets_among(self.params))
         self._side_files = side_files
         self._target = target
         self._uploads: EarlyUploads | None = None
@@ -468,6 +471,7 @@ class JobRun:
             out_path=self._out_path,
             on_commit=self._on_commit,
             on_message=self._on_message,
+            mask=self.mask,
         )
 
     def _watch_disk(self, stage: LocalStage, now: float) -> None:
@@ -516,7 +520,9 @@ class JobRun:
         if text := self._repeated_work.warning(progress):
             warn(text)
         if self.recorder.is_snapshot_due:
-            self.recorder.snapshot(self._name, self.report(0.0), self._options, self.params.values())
+            self.recorder.snapshot(
+                self._name, self.report(0.0), self._options, self.mask, self.params.values()
+            )
 
     def _warn_of_whole_tasks(self, progress: Progress) -> None:
         if progress.stage == "map" and self._job.steps[progress.step].needs:  # idle slots may lack them

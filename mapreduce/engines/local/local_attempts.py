@@ -22,8 +22,11 @@ from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of
 from mapreduce.errors import RanTooLong
 from mapreduce.fragments import TapeExtent
 from mapreduce.planned import PlannedJob
+from mapreduce.system.masks import Mask
+from mapreduce.system.plain_text import coloured_lines
 from mapreduce.tasks.child_output import Logged, Printed
 from mapreduce.tasks.child_pool import ChildDied
+from mapreduce.tasks.masking import masked
 from mapreduce.tasks.orders import (
     CheckOrder,
     Order,
@@ -141,6 +144,7 @@ class LocalAttempts:
         out_path: Given step, task and attempt, it returns where the attempt writes its part.
         on_commit: It gets each task's winning attempt.
         on_message: It gets what tasks print.
+        mask: All that the workers report passes through it.
     """
 
     job: PlannedJob
@@ -152,6 +156,7 @@ class LocalAttempts:
     out_path: Callable[[str, int, int], str]
     on_commit: Callable[[LocalStage, TaskDone], None]
     on_message: Callable[[str], None]
+    mask: Mask
 
     def hand_out(self, stage: LocalStage, now: float) -> None:
         """Give work to each worker that has room."""
@@ -165,7 +170,7 @@ class LocalAttempts:
     def take_news(self, stage: LocalStage) -> None:
         """Wait briefly for the workers' reports. Raise the error of a task that has no attempt left."""
         for child, event in self.executor.wait(POLL_S):
-            self._take(stage, child, event)
+            self._take(stage, child, masked(event, self.mask))
 
     def _child_with_room(self, waiting: int) -> Any:
         busy = (bool(child.orders) for child in self.executor.children)
@@ -235,7 +240,7 @@ class LocalAttempts:
 
                 replay(event.record)
             case Printed():
-                self.on_message(event.text)
+                self.on_message(coloured_lines(event.text))
 
     def _failed(self, stage: LocalStage, child: Any, error: TaskError) -> None:
         self.totals.failed_attempts += 1
@@ -269,5 +274,5 @@ class LocalAttempts:
             while not printed and time.monotonic() < now + LAST_WORDS_S:
                 for child, event in self.executor.wait(POLL_S):
                     if child is slowest and isinstance(event, ChildDied):
-                        printed = event.output or " "
+                        printed = masked(event, self.mask).output or " "
         return out_of_time(self.job.name, self.job.max_runtime_s, stage, order, took_s, printed.strip())

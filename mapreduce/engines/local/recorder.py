@@ -21,6 +21,7 @@ from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.head import HEAD, MAX_TRACEBACK_CHARS, Head, Parts, pack_head
 from mapreduce.reports.traces.journal import MAX_FAILURE_CHARS, Journal
 from mapreduce.reports.traces.live import Live, outlook, stage_share, unpack_live
+from mapreduce.system.masks import Mask
 from mapreduce.tasks.orders import MapOrder, Order, ReduceOrder, StepSetup, TaskDone, TaskError, TaskProgress
 from membership.features import RELEASE
 
@@ -201,7 +202,12 @@ class Recorder:
         return time.monotonic() >= self._snapshot_at
 
     def snapshot(
-        self, name: str, report: Mapping[str, Any], options: RunOptions, param_values: Iterable[Any]
+        self,
+        name: str,
+        report: Mapping[str, Any],
+        options: RunOptions,
+        mask: Mask,
+        param_values: Iterable[Any],
     ) -> None:
         """Let other commands see the run so far, without these values, if it is to be in the history."""
         before_s = time.process_time()
@@ -211,7 +217,7 @@ class Recorder:
             head["divided"] = list(self._divided.items())
             head["stage_share"] = self._stage, self._share
             self._snapshot = self._snapshot or local_history.TraceSnapshot()
-            self._snapshot.save(_without({HEAD: pack_head(head), 1: self._journal.data}, param_values))
+            self._snapshot.save(_masked({HEAD: pack_head(head), 1: self._journal.data}, mask, param_values))
         pause_s = (time.process_time() - before_s) / SNAPSHOT_TIME_SHARE
         self._snapshot_at = time.monotonic() + min(MAX_SNAPSHOT_PAUSE_S, max(SNAPSHOT_PAUSE_S, pause_s))
 
@@ -240,16 +246,22 @@ class Recorder:
         versions = {"ringreduce": RELEASE, "python": sys.version.split()[0]}
         return Head(summary=summary, stages=stages, events=[], counters=report["counters"], versions=versions)
 
-    def publish(self, options: RunOptions, param_values: Iterable[Any], tell: Callable[[str], None]) -> None:
+    def publish(
+        self, options: RunOptions, mask: Mask, param_values: Iterable[Any], tell: Callable[[str], None]
+    ) -> None:
         """Add the run to the history, without these values, and hand its trace to what the options name."""
         if self._parts and _is_recorded(options):
-            local_history.record(_without(self._parts, param_values), lambda text: tell(f"warning: {text}"))
+            local_history.record(
+                _masked(self._parts, mask, param_values), lambda text: tell(f"warning: {text}")
+            )
         if self._snapshot is not None:
             self._snapshot.remove()
         if not self._parts:  # interrupted before `end`
             return
         if options["report"] is not None and is_page(options["report"]):
-            trace = self.trace()
+            from mapreduce.reports.traces.analysis import build_trace
+
+            trace = build_trace(_masked(self._parts, mask))
             write_report(options["report"], trace, has_failed=trace.summary.state != "COMMITTED")
         if options["on_trace"] is not None:
             options["on_trace"](self.trace())
@@ -277,9 +289,11 @@ def _is_recorded(options: RunOptions) -> bool:
     return local_history.is_enabled() if options["history"] is None else bool(options["history"])
 
 
-def _without(parts: Parts, param_values: Iterable[Any]) -> Parts:
-    if values := list(param_values):
-        from mapreduce.reports.traces.redaction import redacted
+def _masked(parts: Parts, mask: Mask, param_values: Iterable[Any] = ()) -> Parts:
+    """The history also hides ordinary parameters, since it lasts, and any of them may be a password."""
+    for one in (mask, Mask(secrets=param_values)):
+        if any(map(one.may_change, parts.values())):
+            from mapreduce.reports.traces.redaction import redacted
 
-        return redacted(parts, values)
+            parts = redacted(parts, one)
     return parts

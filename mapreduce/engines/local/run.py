@@ -41,7 +41,7 @@ from mapreduce.packing.specs.options import (
 )
 from mapreduce.packing.specs.step_inputs import all_sources, paths_of_steps
 from mapreduce.packing.user_code.code_packing import pack
-from mapreduce.packing.user_code.environment import variables_of, variables_set
+from mapreduce.packing.user_code.environment import variables_set
 from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.planned import PlannedJob
 from mapreduce.records.columns.layouts import layout_warnings, without_layouts
@@ -54,6 +54,7 @@ from mapreduce.reports.report.result import Result
 from mapreduce.system.machine import (
     warn_if_memory_is_not_enforced,
 )
+from mapreduce.system.plain_text import coloured_lines
 from mapreduce.system.work_directory import WorkDirectory
 
 if TYPE_CHECKING:
@@ -157,7 +158,9 @@ def _run_in(
     cluster: ClusterWorkers | None,
 ) -> Result:
     side_files = side_file_paths(job.side_files)
-    tell = _wrap_callback_errors(options["on_message"] or (lambda text: print(text, file=sys.stderr)))
+    tell = _wrap_callback_errors(
+        options["on_message"] or (lambda text: print(coloured_lines(text), file=sys.stderr))
+    )
     for warning in without_effect(options, SWARM_ONLY, "without a ring"):
         tell(warning)
     sources: list[InputSource] = []
@@ -223,8 +226,7 @@ def _run_in(
             name_lost_calls(error, job, engine.recorder.trace)
             raise
         finally:
-            secrets = variables_of(options["env"] or {}).values()
-            engine.recorder.publish(options, [*engine.params.values(), *secrets], tell)
+            engine.recorder.publish(options, engine.mask, engine.params.values(), tell)
     counters = report["counters"]
     for line in [*layout_warnings(counters), *damage_warnings(counters), *fallback_warnings(counters)]:
         tell(line)

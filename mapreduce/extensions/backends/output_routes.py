@@ -25,7 +25,7 @@ from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.detours import detour_line
 from mapreduce.records.outputs.publishing import Output
 from mapreduce.records.outputs.staging import Staging
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import size_text
 
 __all__ = ["OutputRoute"]
@@ -113,4 +113,4 @@ class OutputRoute:
 
     def _warn(self, line: str) -> None:
         self._has_warned = True
-        self._tell(Mask(value for _, value in self._environment.variables).text(line))
+        self._tell(own_mask(dict(self._environment.variables)).text(line))

@@ -22,8 +22,9 @@ from mapreduce.extensions.calls.direct.result_files import open_result
 from mapreduce.extensions.calls.direct.sites import Died, Refused, SiteLost
 from mapreduce.extensions.calls.unread import Receiver
 from mapreduce.packing.user_code.pickles import opened
-from mapreduce.reports.traces.redaction import Mask
 from mapreduce.system import terminal
+from mapreduce.system.masks import Mask
+from mapreduce.system.plain_text import plain_lines
 
 __all__ = ["broken_pool", "error_of", "give_up", "in_words_of_calls", "pass_on", "settle", "show_output"]
 
@@ -85,9 +86,9 @@ def _raised(outcome: Outcome, mask: Mask) -> BaseException:
             from mapreduce.reports.report.tracebacks import with_source_lines
 
             frames = with_source_lines(frames)
-        traceback = mask.text(frames)
+        traceback = plain_lines(mask.text(frames))
         error.__cause__ = RemoteTraceback(f'\n"""\n{traceback}"""')
-        mask.error(error)
+        mask.error(error, is_result=True)
     except BaseException as unopened:
         return unopened
     return error

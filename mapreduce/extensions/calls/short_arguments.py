@@ -12,7 +12,7 @@ import sys
 from collections.abc import Mapping, Sequence
 from itertools import chain, islice, repeat
 
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 
 __all__ = ["ShortArguments", "describe_arguments", "short_arguments"]
 

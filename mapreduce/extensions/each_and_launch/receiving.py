@@ -18,6 +18,7 @@ from mapreduce.interfaces.cli.console import while_read
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.publishing import folders_of
 from mapreduce.system import terminal
+from mapreduce.system.own_secrets import hidden, own_mask
 from mapreduce.system.plain_text import plain
 from mapreduce.system.warning_lines import warn
 
@@ -64,7 +65,7 @@ class Receiver:
             case "stdout", data:
                 while_read(partial(terminal.write, sys.stdout, data))  # the files outlast `| head`
             case "stderr", data:
-                terminal.write(sys.stderr, data)
+                terminal.write(sys.stderr, own_mask().printed(data))
                 self.has_missed_files |= b"No such file or directory" in data
             case "exit", code:
                 self.exit_code = code
@@ -72,7 +73,7 @@ class Receiver:
                 self._warnings.add(text)
                 warn(plain(text) if len(self._warnings) <= MAX_WARNINGS else "more files are lost than these")
             case "failed", owner, reason:
-                self.failures.append(f"{shown(os.fsdecode(owner))}: {plain(reason)}")
+                self.failures.append(f"{shown(os.fsdecode(owner))}: {plain(hidden(reason))}")
 
     def claim(self, owner: str, names: list[str]) -> bool:
         """Whether no earlier program has written one of these names. If one has, this one has failed."""

@@ -33,6 +33,7 @@ from mapreduce.errors import DetailsNote, EnvironmentFailed, Interrupted, UsageE
 from mapreduce.interfaces.cli import settings
 from mapreduce.sizes import parse_size
 from mapreduce.system.interrupts import INTERRUPTED, Interruption, wait_for_exec
+from mapreduce.system.own_secrets import hidden
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import plain, plain_lines
 
@@ -268,9 +269,9 @@ def details_of(error: BaseException) -> str:
 
 def _told(line: str, code: int, details: str = "") -> int:
     with contextlib.suppress(OSError):  # nobody listens on stderr: the exit code still tells
-        click.echo(plain_lines(named(line)), err=True)
+        click.echo(plain_lines(hidden(named(line))), err=True)
         if details:
-            click.echo(plain_lines(named(details)).rstrip("\n"), err=True)
+            click.echo(plain_lines(hidden(named(details))).rstrip("\n"), err=True)
     return code
 
 

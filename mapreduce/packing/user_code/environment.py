@@ -30,6 +30,7 @@ from mapreduce.errors import JobDefinitionError, JobError, UsageError
 from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 from mapreduce.packing.user_code.held_sources import script_content
 from mapreduce.system.optional_files import bytes_in
+from mapreduce.system.own_secrets import hiding, own_mask
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
@@ -126,19 +127,15 @@ def _checked_value(name: object, value: object) -> str:
 
 @contextmanager
 def variables_set(given: Any) -> Iterator[None]:
-    """Within the block this process has the variables of `env`, and no `JobError` repeats their values."""
+    """Within the block this process has the variables of `env`, and no message or `JobError` has a secret."""
     variables = variables_of(given or {})
-    if not variables:
-        yield
-        return
     before = {name: os.environ.get(name) for name in variables}
     _set(variables)
     try:
-        yield
+        with hiding(variables.values()):
+            yield
     except JobError as error:
-        from mapreduce.reports.traces.redaction import Mask
-
-        Mask(variables.values()).error(error)
+        own_mask(variables).error(error)
         raise
     finally:
         _set(before)

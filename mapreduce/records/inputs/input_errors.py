@@ -9,6 +9,7 @@ from typing import Any, BinaryIO
 from mapreduce.errors import EnvironmentFailed, InputError, JobError
 from mapreduce.records.inputs.damage import damaged
 from mapreduce.records.inputs.names import is_in_archive, is_url, one_line, shown
+from mapreduce.system.plain_text import plain
 
 __all__ = [
     "as_permission_errors",
@@ -135,7 +136,7 @@ def _url_failure(name: str, error: Exception) -> JobError:
     if type(cause).__name__ == "IncompleteRead":
         text = "the connection closed before the end of the file"
     text = text or f"{type(cause).__name__}: {one_line(cause)}".removesuffix(": ")
-    return EnvironmentFailed(f"{shown(name)}: cannot be read: {text}")
+    return EnvironmentFailed(f"{shown(name)}: cannot be read: {plain(text)}")
 
 
 def _is_of_member(error: Exception) -> bool:
@@ -149,7 +150,7 @@ def _http_failure(name: str, error: Any) -> JobError:
         return _unreadable(f"{shown(name)}: no such file")
     if error.code in (401, 403):
         return _unreadable(f"{shown(name)}: no permission to read it (HTTP {error.code})")
-    return EnvironmentFailed(f"{shown(name)}: cannot be read: HTTP {error.code} {error.reason}")
+    return EnvironmentFailed(f"{shown(name)}: cannot be read: HTTP {error.code} {plain(str(error.reason))}")
 
 
 def _s3_code(error: Exception) -> object:

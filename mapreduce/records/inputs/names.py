@@ -5,6 +5,9 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from mapreduce.system.masks import without_credentials
+from mapreduce.system.plain_text import plain
+
 __all__ = [
     "BUCKETS",
     "PEERS",
@@ -34,12 +37,6 @@ BUCKETS: Final = frozenset(
 )
 _SERVERS: Final = BUCKETS | {"http", "https", "ftp", "sftp", "ssh", "smb", "hdfs", "webhdfs", "memory"}
 
-# Before the host there may be user:password, for web servers a token alone; for abfs it is a container.
-_PASSWORD = r"(https?://|://[^/@:\s]*:)[^/\s]*@"
-_SECRET = re.compile(
-    r"([?&][^=&#\s]*(?:signature|credential|token|secret|password|passwd|key|sig|auth)=)[^&#\s]+",
-    re.IGNORECASE,
-)
 _URL = re.compile(rf"(?!{PEERS})[A-Za-z][A-Za-z0-9+.-]*(://|::)")
 
 
@@ -115,10 +112,9 @@ def shown(name: str) -> str:
 
 def without_secrets(text: str) -> str:
     """Return a text with `***` for the passwords, tokens and signatures in its URLs."""
-    text = re.sub(_PASSWORD, r"\1***@", text)
-    return _SECRET.sub(r"\1***", text)
+    return without_credentials(text)
 
 
 def one_line(error: BaseException) -> str:
-    """Return an error's message on one line, without passwords."""
-    return without_secrets(" ".join(str(error).split()))
+    """Return an error's message on one line, without passwords and control characters."""
+    return plain(without_secrets(" ".join(str(error).split())))

@@ -36,7 +36,7 @@ import urllib.request
 from email.utils import mktime_tz, parsedate_tz
 from functools import cache
 from typing import Any, BinaryIO, NamedTuple
-from urllib.parse import quote, unquote, urlsplit, urlunsplit
+from urllib.parse import SplitResult, quote, unquote, urlsplit, urlunsplit
 
 from mapreduce.errors import EnvironmentFailed, InputError
 from mapreduce.plan import Split
@@ -46,6 +46,7 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.records.inputs.read_ahead import request_end
 from mapreduce.records.inputs.retries import RETRY_LIMIT_S, with_retries
+from mapreduce.system.secret_names import is_marked
 
 __all__ = ["WebFile", "WebInfo", "is_settled", "probe"]
 
@@ -353,7 +354,10 @@ def _request(url: str, headers: dict[str, str]) -> Any:
         request = urllib.request.Request(urlunsplit((parts.scheme, host, path, query, "")))
         ours = {"User-Agent": "ringreduce", **_settings()[0], "Accept-Encoding": "identity", **headers}
         for name, value in ours.items():
-            request.add_header(name, value)
+            if name.lower() == "cookie" or is_marked(name):  # such as Authorization and X-Api-Key
+                request.add_unredirected_header(name, value)
+            else:
+                request.add_header(name, value)
         if user:
             name, _, password = user.partition(":")
             pair = base64.b64encode(f"{unquote(name)}:{unquote(password)}".encode()).decode()
@@ -367,14 +371,20 @@ def _request(url: str, headers: dict[str, str]) -> Any:
 
 
 class _Redirects(urllib.request.HTTPRedirectHandler):
-    """Passwords follow to the same host only."""
+    """Passwords, tokens and cookies follow to the same host and port only, or from HTTP to HTTPS there."""
 
     def redirect_request(self, req: Any, fp: Any, code: int, msg: str, headers: Any, newurl: str) -> Any:
         """Return the request that goes to the new address."""
         new = super().redirect_request(req, fp, code, msg, headers, newurl)
-        if new is not None and new.host == req.host and new.type == req.type:
+        if new is not None and _may_get_secrets(urlsplit(req.full_url), urlsplit(new.full_url)):
             new.unredirected_hdrs.update(req.unredirected_hdrs)
         return new
+
+
+def _may_get_secrets(old: SplitResult, new: SplitResult) -> bool:
+    if old.netloc.lower() != new.netloc.lower():
+        return False
+    return old.scheme == new.scheme or (new.scheme == "https" and new.port is None)
 
 
 @cache

@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, TextIO
 
 from mapreduce.errors import InputError, OutputError
 from mapreduce.records.inputs.names import one_line
+from mapreduce.system.masks import Mask
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import plain
 
 if TYPE_CHECKING:
@@ -66,6 +68,10 @@ class BadRecords:
     def _has_folder(self) -> bool:
         return os.path.isdir(os.path.dirname(self._path))
 
+    @cached_property
+    def _mask(self) -> Mask:
+        return own_mask()
+
     def _has_room(self) -> bool:
         return not self._is_sample and (self._has_folder or self._room_chars > 0)
 
@@ -76,7 +82,8 @@ class BadRecords:
         reason = " ".join(problem.split()) if isinstance(problem, str) else one_line(problem)
         if not isinstance(problem, InputError | str):
             reason = f"{type(problem).__name__}: {reason}"
-        line = f"{plain(place)}\t{plain(reason.removeprefix(f'{place}: '))}"
+        reason = self._mask.without_secrets(reason.removeprefix(f"{place}: "))
+        line = f"{plain(place)}\t{plain(reason)}"
         if self._room_chars > 0:
             self.lines.append(line[:MAX_LINE_CHARS])
             self._room_chars -= len(self.lines[-1])

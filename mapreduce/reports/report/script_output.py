@@ -19,15 +19,15 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from mapreduce.reports.traces.redaction import MASK
 from mapreduce.system import terminal
 from mapreduce.system.excerpts import LEFT_OUT, WholeLines, has_notice, last_drawn
-from mapreduce.system.plain_text import plain_lines
+from mapreduce.system.masks import MASK
+from mapreduce.system.own_secrets import own_mask
+from mapreduce.system.plain_text import coloured_lines
 
 __all__ = ["ScriptOutput", "streams_are_merged"]
 
 MAX_REMEMBERED = 1_000_000  # different lines; a terminal shows further ones again at the end
-_COLOUR = re.compile(r"(\x1b\[[0-9;]*m|\r$)")
 
 
 def streams_are_merged() -> bool:
@@ -63,7 +63,7 @@ class ScriptOutput:
                 break
             if has_room:
                 self._shown[hash(line)] += 1
-            shown.append(f"{_harmless(line)}\n")
+            shown.append(f"{coloured_lines(line)}\n")
         terminal.write(sys.stderr, "".join(shown).encode())
 
     def unseen(self, rows: Iterable[Any]) -> Iterator[Any]:
@@ -77,15 +77,17 @@ class ScriptOutput:
         for row in rows:
             match row:
                 case name, data if name in streams:
-                    yield name, self._unseen_lines(streams[name].add(data))
+                    yield name, self._unseen_lines(name, streams[name].add(data))
                 case "exit", _:
                     for name, lines in streams.items():
-                        yield name, self._unseen_lines(lines.rest())
+                        yield name, self._unseen_lines(name, lines.rest())
                     yield row
                 case _:
                     yield row
 
-    def _unseen_lines(self, data: bytes) -> bytes:
+    def _unseen_lines(self, stream: str, data: bytes) -> bytes:
+        if stream == "stderr":  # as it was shown
+            data = own_mask().printed(data)
         unseen = []
         for line in re.findall(rb"[^\n]*\n|[^\n]+", data):
             key = hash(last_drawn(line.removesuffix(b"\n")).decode(errors="replace"))
@@ -98,9 +100,4 @@ class ScriptOutput:
 
 def _is_intact(line: str) -> bool:
     is_changed = MASK in line or "\ufffd" in line or has_notice(line)
-    return not is_changed and _harmless(line) == line
-
-
-def _harmless(line: str) -> str:
-    """Escape what a terminal obeys, except colours: the line may be binary output, meant for a file."""
-    return "".join(piece if _COLOUR.fullmatch(piece) else plain_lines(piece) for piece in _COLOUR.split(line))
+    return not is_changed and coloured_lines(line) == line

@@ -1,12 +1,17 @@
 """Puts what user code has raised on one short line. An exception's `__str__` may fail, or quote all input.
 
 A script imports this with its datasets, before it starts a worker. So it imports nothing of the engine.
+
+Shell: hides the secrets of this process.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import Any
+
+from mapreduce.system.own_secrets import hidden
+from mapreduce.system.plain_text import plain
 
 __all__ = ["error_line", "one_line", "quietly"]
 
@@ -16,9 +21,11 @@ MAX_NAME_CHARS = 100
 
 
 def error_line(error: BaseException) -> str:
-    """Return an error's class and message, on one short line."""
+    """Return an error's class and message, masked and escaped, on one short line."""
     name = type(error).__name__[:MAX_NAME_CHARS]
-    return ": ".join(filter(None, (name, one_line(lambda: str(error), MAX_MESSAGE_CHARS))))
+    # Masked before it is cut, since the mask would miss the start of a secret.
+    message = one_line(lambda: hidden(str(error)[: MAX_MESSAGE_CHARS * 8]), MAX_MESSAGE_CHARS)
+    return plain(": ".join(filter(None, (name, message))))
 
 
 def one_line(text: Callable[[], str], most_chars: int) -> str:

@@ -17,6 +17,8 @@ from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.shuffle.run_ranges import encoding_runs
 from mapreduce.reports.traces.sampler import sampler
+from mapreduce.system.masks import secrets_among
+from mapreduce.system.own_secrets import hiding
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.attempt_calls import ParentLink
 from mapreduce.tasks.attempts.initializers import initialize
@@ -116,7 +118,8 @@ def run_order(
         if watch is not None:
             watch.begin(attempt)
         split = None if isinstance(order, ReduceOrder) or fragment else order.split
-        with temporary_files, reading_split(split), _encoding(job, setup, order):
+        secrets = hiding(secrets=secrets_among(setup.params))
+        with temporary_files, reading_split(split), _encoding(job, setup, order), secrets:
             done = attempt.run(fragment)
         if first is not None:
             done.records_in = first.taken

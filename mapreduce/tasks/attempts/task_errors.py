@@ -28,6 +28,7 @@ from mapreduce.packing.user_code.user_frames import begins_users, frames_of, nea
 from mapreduce.records.inputs.damage import InputNeedsMemory
 from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.records.values.columns import short_repr
+from mapreduce.system.own_secrets import hidden
 from mapreduce.system.plain_text import size_text
 from mapreduce.tasks.attempts.damaged_inputs import explained
 from mapreduce.tasks.attempts.error_lines import error_line, one_line, quietly
@@ -179,5 +180,5 @@ def _users_part(trace: TracebackType | None) -> TracebackType | None:
 
 
 def _format(error: BaseException, users: TracebackType | None) -> str:
-    lines = users_traceback(error, users).splitlines()
+    lines = hidden(users_traceback(error, users)).splitlines()
     return "\n".join(line[:MAX_LINE_CHARS] for line in lines) + "\n"

@@ -9,20 +9,20 @@ import os
 import re
 from hashlib import blake2b
 
+from mapreduce.system.secret_names import ISSUED, MERE_KEY, SECRET_WORD
+
 __all__ = ["is_secret", "is_value_of_secret", "state_of_file", "state_of_variable"]
 
 SETTINGS_BYTES = 32 << 10  # a larger file is not searched for keys, which takes 0.1 s for each MiB
 WHOLE_BYTES = 1 << 20  # of a larger file, such as a model, only samples count
 SAMPLES = 16
 
-_SECRET = r"(?:api[-_]?|(?<![a-z]))(?:key(?:_id)?|token|secrets?|password|passwd|auth|credentials?)"
-_SECRET_NAME = re.compile(rf"(?i){_SECRET}(?:\.(?!csv|tsv|jsonl|parquet|md)\w+)?$|netrc$|\.pem$")
+_SECRET_NAME = re.compile(rf"(?i){SECRET_WORD}(?:\.(?!csv|tsv|jsonl|parquet|md)\w+)?$|netrc$|\.pem$")
 _SECRET_SETTING = re.compile(
-    rf"""(?im)({_SECRET})["']?[ \t]*[=:][ \t]*("[^"\n]*"|'[^'\n]*'|[^\s,]+[ \t]*$)""".encode()
+    rf"""(?im)({SECRET_WORD})["']?[ \t]*[=:][ \t]*("[^"\n]*"|'[^'\n]*'|[^\s,]+[ \t]*$)""".encode()
 )
-# "Key" alone may mean a setting, as in PROMPT_KEY. Its value decides: issued keys are long, and have digits.
-_MERE_KEY = re.compile(rb"(?i)(?<!api)(?<!api[-_])(?<!access[-_])(?<!secret[-_])(?<!private[-_])key$")
-_ISSUED = re.compile(rb"(?=[a-zA-Z]{0,32}\d)[a-zA-Z\d]{12}")
+_MERE_KEY = re.compile(MERE_KEY.encode())
+_ISSUED = re.compile(ISSUED.encode())
 _LOCAL_PORT = re.compile(rb"(localhost|127\.0\.0\.1):\d+")  # a local server may get another at each start
 _PRESENT = b"present"
 

@@ -22,6 +22,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from mapreduce.context import task
 from mapreduce.errors import InputError, TaskFailed
 from mapreduce.fragments import FailedCall, Trial
+from mapreduce.system.own_secrets import hidden
+from mapreduce.system.plain_text import plain
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.call_marks import AT, INSIDE, CallMark
@@ -482,4 +484,4 @@ class Caller:
 def _say(line: str) -> None:
     """Tell the user at once, in the way of a task's printed lines."""
     with suppress(OSError, ValueError):  # user code may have closed it
-        print(line, file=sys.stderr, flush=True)
+        print(plain(hidden(line)), file=sys.stderr, flush=True)

@@ -36,7 +36,9 @@ from mapreduce.reports.report.job_report import (
 from mapreduce.reports.report.result import Result
 from mapreduce.system import terminal
 from mapreduce.system.machine import current_directory
+from mapreduce.system.own_secrets import hidden
 from mapreduce.system.peer_names import named
+from mapreduce.system.plain_text import coloured_lines
 from mapreduce.system.sharing.lazy_share import check_action
 from mapreduce.system.warning_lines import CutListLine
 from p2p.client.connection import Moved
@@ -250,7 +252,7 @@ def _show_output(tell: Callable[[str], object] | None, entry: LogEntry) -> None:
 
         replay(entry.record)
     elif tell is not None:
-        tell(entry.text)
+        tell(coloured_lines(hidden(entry.text)))
 
 
 def print_message(text: str) -> None:

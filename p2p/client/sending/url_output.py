@@ -13,7 +13,7 @@ from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.records.inputs.names import one_line, shown
 from mapreduce.records.outputs import task_folders
 from mapreduce.records.outputs.detours import detour_line
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import size_text, some_of
 
 __all__ = ["UrlOutput"]
@@ -40,7 +40,7 @@ class UrlOutput:
             token = task_folders.open_folder(self._url).token
             self.folder = TaskFolder(url=self._url, token=token, is_only_copy=is_only_copy)
         except Exception as error:  # whatever the service refuses, plain uploads may still work
-            reason = Mask(self._variables.values()).text(one_line(error))
+            reason = own_mask(self._variables).text(one_line(error))
             self._obstacle = (
                 f"parts cannot be staged there ({type(error).__name__}: {reason}); "
                 "to avoid that, use keys that may also read, copy and delete"

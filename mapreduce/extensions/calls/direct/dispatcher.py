@@ -63,7 +63,8 @@ from mapreduce.extensions.calls.unread import CallFuture, Receiver
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.inherited.log_records import replay
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import secrets_among
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.tasks.worker_numbers import NUMBER_QUESTION, number_answer
 
 if TYPE_CHECKING:
@@ -128,7 +129,9 @@ class Dispatcher:
         self._has_garbage = False
         self._is_sweep_queued = False
         self._owner = Owner(policy, self._may_start)
-        self._mask = Mask(variables_of(session.options.get("env") or {}).values())
+        self._mask = own_mask(
+            variables_of(session.options.get("env") or {}), secrets_among(session.options.get("params") or {})
+        )
         self._unfinished: dict[Call, Submission] = {}
         self._programs: dict[int, Program] = {}  # those that were sent
         self._requests: deque[Callable[[], None]] = deque()
@@ -322,7 +325,9 @@ class Dispatcher:
             case Asked():
                 self._opened_exchange().ask(event, now)
             case Output():
-                call_endings.show_output(event.stream, event.data)
+                # A peer does not know the secrets among a call's arguments.
+                data = event.data if event.stream == 1 else self._mask.printed(event.data)
+                call_endings.show_output(event.stream, data)
             case Logged():
                 replay(event.data)
             case Notice():
@@ -408,7 +413,7 @@ class Dispatcher:
 
     def _settle(self, call: Call, outcome: Outcome) -> None:
         if outcome.printed:
-            text = self._mask.text(outcome.printed.decode(errors="surrogateescape"))
+            text = self._mask.without_variables(outcome.printed.decode(errors="surrogateescape"))
             call_endings.show_output(1, text.encode(errors="surrogateescape"))
         if outcome.kind == BROKEN:
             self.broken = call_endings.broken_pool(outcome, self._mask)

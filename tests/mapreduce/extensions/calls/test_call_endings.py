@@ -11,7 +11,7 @@ import pytest
 
 from mapreduce.extensions.calls.call_endings import settle
 from mapreduce.extensions.calls.call_mapper import RAISED
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 
 
 def test_a_calls_exception_arrives_when_no_more_modules_can_be_loaded(

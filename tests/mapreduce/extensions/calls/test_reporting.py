@@ -8,7 +8,7 @@ from mapreduce.extensions.calls.collected_output import CollectedOutput
 from mapreduce.extensions.calls.direct.codec import BatchReader
 from mapreduce.extensions.calls.direct.reporting import REPORT_BYTES, BatchReporter
 from mapreduce.extensions.calls.direct.sites import Cut, Ended, Event, Outcomes, Output
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 from mapreduce.tasks.masking import masked
 from mapreduce.tasks.orders import CallOrder, CallReport, pack_report, unpack_report
 

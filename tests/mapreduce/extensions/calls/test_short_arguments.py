@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from mapreduce.extensions.calls.short_arguments import describe_arguments, short_arguments
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 
 
 def test_long_mutable_and_surplus_arguments_are_left_out() -> None:

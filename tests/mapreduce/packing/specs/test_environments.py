@@ -14,8 +14,9 @@ from mapreduce.packing.specs import bundling
 from mapreduce.packing.specs.bundling import bundle, digest, unbundle, with_variables
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.environment import variables_of, variables_set
+from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live, unpack_live
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 from mapreduce.tasks.masking import masked
 from mapreduce.tasks.orders import TaskDone, TaskError, TaskProgress
 
@@ -58,9 +59,11 @@ def test_a_refusal_does_not_repeat_the_value(given: object) -> None:
 
 def test_a_value_is_hidden_in_keys_but_not_in_counters_or_in_what_the_engine_reads() -> None:
     mask = Mask(["4096", "geheim-ä"])
-    counters, keys = {"for 4096": 1, "for geheim-ä": 2}, msgpack.packb(["'geheim-ä'"])
+    counters = {"for 4096": 1, "for geheim-ä": 2}
+    keys = bytes(MEASURES.size) + msgpack.packb(([("'geheim-ä'", 4096, 0)], []))
     done = masked(TaskDone(task=0, attempt=1, counters=dict(counters), measures=keys), mask)
-    assert (done.counters, msgpack.unpackb(done.measures)) == (counters, ["'*********'"])
+    assert done.counters == counters
+    assert msgpack.unpackb(done.measures[MEASURES.size :]) == [[["'***' (1)", 4096, 0]], []]
     assert masked(TaskError(0, 1, "InputNotHere", "", position="4096"), mask).position == "4096"
 
 

@@ -18,7 +18,7 @@ from mapreduce.packing.user_code.inherited import log_records
 from mapreduce.packing.user_code.inherited.preamble import setup_in, shared_in, with_setup, without_setup
 from mapreduce.packing.user_code.inherited.warning_filters import present_filters, set_filters
 from mapreduce.planned import Keep, PlannedStep
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 from mapreduce.system.sharing.lazy_share import planning_with
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.tasks.child_output import Logged

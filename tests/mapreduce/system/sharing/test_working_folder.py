@@ -21,7 +21,7 @@ from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.whose_code import source_file
 from mapreduce.records.values.key_bytes import equality_bytes
 from mapreduce.records.values.pickled import pickle_of, pickling
-from mapreduce.reports.traces.redaction import Mask
+from mapreduce.system.masks import Mask
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.worker_files import NOTES
 from mapreduce.system.sharing.working_folder import WorkingFolder
