@@ -36,6 +36,7 @@ from mapreduce.packing.specs.options import output_style
 from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
 from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.packing.specs.spec_secrets import with_secrets
 from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
 from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_STEP
 from mapreduce.planned import PlannedJob
@@ -230,6 +231,7 @@ class GivenInputs:
                     spec = self.items.applied(spec)
                     if self.ring is not None:
                         spec = self.ring.anchored(spec)
+                spec = with_secrets(spec)
                 session, stays_loaded = self.workers
                 self.plan = replace(
                     spec.plan,

@@ -111,6 +111,9 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     files = expand(
         [path for path in inputs if not (is_ring(path) or is_on_peers(path))], hidden=given["hidden"]
     )
+    from mapreduce.packing.user_code.environment import variables_of
+    from mapreduce.system.own_secrets import hiding
+
     receiver = Receiver()
     destination = None
     new_files = NewFiles({file.name for file in files if not is_url(file.path)}) if output is None else None
@@ -118,6 +121,7 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
         with interruptible(), ExitStack() as stack:
             if output is not None:
                 destination = stack.enter_context(_destination(output, command, files, given))
+            stack.enter_context(hiding(variables_of(given["env"]).values()))
             spool = stack.enter_context(tempfile.TemporaryFile())
             directory = destination.directory if destination else None
             arrivals = Arrivals(receiver, directory, spool, given["max_failures"], new_files)
