@@ -102,11 +102,8 @@ class WrongVersion(WireError):
     kind = "wrong_version"
 
     def __init__(self, theirs: int, ours: int) -> None:
-        release = " (ringreduce 0.1)" if theirs == 2 else ""
-        super().__init__(
-            f"it speaks protocol version {theirs}{release}, this release speaks version {ours}:"
-            " stop all peers, then start all of them with one release"
-        )
+        release = "an earlier" if theirs < ours else "a later"
+        super().__init__(f"it runs {release} release, with protocol version {theirs} and not version {ours}")
         self.theirs = theirs
         self.ours = ours
 

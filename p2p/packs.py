@@ -33,9 +33,6 @@ where it is, although holders trim their copies at different times.
 *Damaged bytes are never used.* Tasks verify the segment, and clients the digest in the entry. A segment is
 verified before a part of it is copied.
 
-*Release 0.9* would drop a pack as unnamed. So it is sent none (`membership.features`), and a pack on its disk
-does not count. A peer that goes back to 0.9 cannot read its groups of entries, and therefore drops no block.
-
 *A ring comes to rest.* Trimming only removes files from a copy, and each repair adds a missing copy.
 
 Pure: no clock, socket, file or process.

@@ -12,6 +12,8 @@ since it may change something.
 *If no peer answers*, a patient client waits for one (`p2p.client.contact`). All machines may have been
 replaced, so meanwhile it resolves their names again, and reads the hosts of `up` again. An impatient client
 waits only for the search for another route (`p2p.transport.route_finder`), and tries that once.
+
+*A peer of another release* is the last resort, and gets no work (`p2p.messages.releases`).
 """
 
 from __future__ import annotations
@@ -33,12 +35,20 @@ from mapreduce.system.warning_lines import warn
 from membership.view import NodeId, Status
 from p2p.client.contact import Addresses, Contact
 from p2p.client.lines import HungUp, Line, Lines, is_channel, lines_to
-from p2p.errors import NameNotResolved, NoPeerReached, RequestRefused, WireError
+from p2p.errors import NameNotResolved, NoPeerReached, RequestRefused, WireError, WrongVersion
 from p2p.messages.client_protocol import Topic, client_wire_format
 from p2p.messages.pages import PageMessage
 from p2p.messages.questions import AskMembers, MembersAre, Refused
+from p2p.messages.releases import (
+    COMMON_VERSION,
+    LATER_RELEASE,
+    UPGRADE_CLIENT,
+    UPGRADE_PEERS,
+    in_version,
+    is_work,
+)
 from p2p.messages.roles import Role
-from p2p.messages.wire import Envelope
+from p2p.messages.wire import Envelope, peek_version
 from p2p.transfers.pace import FIRST_WINDOW_BYTES, Pace
 from p2p.transfers.short_circuit import is_this_machine
 from p2p.transport import saved_ring, tunnel
@@ -91,13 +101,25 @@ class Timeout(str):
     """The reason for leaving a peer that may only be busy, and so deserves another try."""
 
 
+class OtherRelease(str):
+    """The reason for leaving a peer of another release."""
+
+
+_EARLIER = OtherRelease(f"it runs an earlier release than this client: {UPGRADE_PEERS}")
+_LATER = OtherRelease(f"it runs a later release than this client: {UPGRADE_CLIENT}")
+_BY_KIND = {WrongVersion.kind: _EARLIER, LATER_RELEASE: _LATER}
+
+
 class Moved(Struct, frozen=True):
-    """The client goes on with another peer, because `lost` does not answer."""
+    """The client goes on with another peer, because `lost` does not answer or runs another release."""
 
     lost: str
     to: str
+    is_other_release: bool = False
 
     def __str__(self) -> str:
+        if self.is_other_release:
+            return f"peer {self.lost} runs another release"
         if self.lost == self.to:
             return f"peer {self.to} answers again"
         return f"peer {self.lost} does not answer; following from {self.to}"
@@ -118,6 +140,8 @@ class Client:
 
     topics: frozenset[Topic] = frozenset({"ring"})  # what it can ask about
     _paged_at = -inf  # when a long answer has last made progress
+    _has_sent_work = False
+    _foreign: tuple[str, OtherRelease] | None = None  # the last peer of another release that has refused us
 
     def __init__(
         self, keys: KeySet, addresses: Sequence[str], *, timeout_s: float = DEFAULT_TIMEOUT_S
@@ -231,7 +255,13 @@ class Client:
         return answer
 
     def outlast(self) -> bool:
-        """With patience or a new route, wait until a peer answers and turn to it; return whether one has."""
+        """With patience or a new route, wait until a peer answers and turn to it; return whether one has.
+
+        Raises:
+            RequestRefused: the ring runs another release, and this client has work for it.
+        """
+        if self._turn_to_other_release():
+            return True
         has_new_route = self._find_route()
         began_at = time.monotonic()
         trial_ends_at = began_at + self._timeout_s if has_new_route else -inf
@@ -254,6 +284,9 @@ class Client:
                 end = "Ctrl-C" if self.contact.until == inf else "the timeout"
                 warn(f"no peer has answered since {since}; waiting for one, until {end}. Jobs continue")
             self._arrived(min(probe_at, max(self.contact.until, trial_ends_at)) - now)
+            if not self._responder and self._turn_to_other_release():
+                self.contact.outage_since = ""
+                return True
         self.contact.outage_since = ""
         if not self._responder:
             self._failed = failed
@@ -261,6 +294,21 @@ class Client:
         self._failed = {}
         self._addresses.sort(key=lambda address: address != self._responder)
         self._hear(self._responder)
+        return True
+
+    def _turn_to_other_release(self) -> bool:
+        """Return whether a peer of another release is asked from now on."""
+        if self._foreign is None:
+            return False
+        (address, reason), self._foreign = self._foreign, None
+        if reason is _EARLIER and self.contact.has_met_our_release:
+            return False
+        if self._has_sent_work:
+            self._has_sent_work = False
+            raise RequestRefused(f"{address} refuses: {reason}")
+        self.contact.asks_other_release = True
+        self._failed = {}
+        self._addresses.sort(key=lambda one: one != address)
         return True
 
     def _find_route(self) -> bool:
@@ -414,7 +462,13 @@ class Client:
             cluster=self._cluster, ring_digest=b"", sender=self._name, incarnation=0, message=message
         )
         self._unanswered.add(address)
-        self._transport.send(address, self._wire.encode(envelope))
+        frame = self._wire.encode(envelope)
+        if is_work(message, self._wire):
+            self._has_sent_work = True
+            self.contact.asks_other_release = False  # the ring may have been upgraded since
+        elif self.contact.asks_other_release:
+            frame = in_version(frame, COMMON_VERSION)
+        self._transport.send(address, frame)
 
     @cached_property
     def _paged_frames(self) -> PagedFrames:
@@ -425,6 +479,8 @@ class Client:
     def _messages_in(self, arrival: Arrival) -> list[Any]:
         """Return a frame's message, or those whose pages it completes."""
         message = self._admitted(arrival.frame, arrival.remote)
+        if message is None:
+            return []
         if not self._is_for_earlier_client(getattr(message, "number", 0)):
             self._unanswered.discard(arrival.remote)
         if not isinstance(message, PageMessage):
@@ -437,14 +493,24 @@ class Client:
         return [self._admitted(frame, arrival.remote, is_joined=True) for frame in frames]
 
     def _admitted(self, frame: bytes, remote: str, *, is_joined: bool = False) -> Any:
+        """Return a frame's message; None if it only says that the peer runs another release."""
         try:
+            if peek_version(frame) == COMMON_VERSION:
+                frame = in_version(frame, self._wire.version)
+            else:
+                self.contact.has_met_our_release = True
             message = self._gate.admit(frame, Role.PEER, is_joined=is_joined).message
         except WireError as error:
             self._lender = None
             raise RequestRefused(f"{remote}: {error}") from None
         if isinstance(message, Refused):
             self._lender = None  # more refusals may follow, and they do not all name their question
-            raise RequestRefused(f"{remote} refuses: {message.text}")
+            if (reason := _BY_KIND.get(message.kind)) is None:
+                raise RequestRefused(f"{remote} refuses: {message.text}")
+            if not self.contact.asks_other_release:  # else it refuses a frame from before that choice
+                self._foreign = remote, reason
+                self._turn_away(remote, reason)
+            return None
         return message
 
     def _arrived(self, timeout_s: float) -> list[Any]:
@@ -499,6 +565,8 @@ class Client:
         self._is_new_to_hosts = False
         hear_of(answer.members)
         hear_of_absent(answer.shortfall.absent, answer.members)
+        if answer.earlier_peers and not any(map(saved_ring.is_locked, list(saved_ring.in_use))):
+            warn(answer.earlier_peers)
         self.contact.members[:] = answer.members
         self.contact.learned[:] = [one.address for one in answer.members if one.status.in_ring][:MAX_PEERS]
 
@@ -567,7 +635,7 @@ class Client:
             self._turn_away(address, reason)
         if len(self._failed) >= len(self._addresses) and not self.outlast():
             raise self._none_reached()
-        return Moved(address, self._addresses[0])
+        return Moved(address, self._addresses[0], isinstance(reason, OtherRelease))
 
     def _let_pass(self, seconds: float) -> None:
         """Wait, discarding any messages that arrive."""

@@ -51,6 +51,8 @@ class Contact:
         lines: The clients of pools borrow their connections from it. With None, they use those of jobs.
         inward, outward: They measure what all these clients have received and sent, since they share one
             link.
+        has_met_our_release: A peer of this client's release has answered.
+        asks_other_release: Questions go in the common version (`p2p.messages.releases`).
     """
 
     def __init__(self, is_gone: Callable[[], bool] = bool) -> None:
@@ -65,6 +67,8 @@ class Contact:
         self.is_gone = is_gone
         self.lines: Lines | None = None
         self.inward, self.outward = Delivered(), Delivered()
+        self.has_met_our_release = False
+        self.asks_other_release = False
         self._waiters = 0
         self._lock = threading.Lock()
 
@@ -79,6 +83,8 @@ class Contact:
         other.abandoned = self.abandoned
         other.lines = self.lines
         other.inward, other.outward = self.inward, self.outward
+        other.has_met_our_release = self.has_met_our_release
+        other.asks_other_release = self.asks_other_release
         return other
 
     def is_patient(self, now: float) -> bool:

@@ -18,7 +18,6 @@ from mapreduce.errors import InputError
 from mapreduce.system.warning_lines import warn
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.client.job_client import JobClient
-from p2p.client.releases import refuse_too_old
 from p2p.errors import FileRefused, NoPeerReached, PeerError
 from p2p.files.catalogue import INPUTS, why_no_name
 from p2p.messages import files as f
@@ -113,15 +112,8 @@ class FileLookups(JobClient):
         return entries
 
     def may_batch(self, count: int) -> bool:
-        """Return whether so many names are to share their questions.
-
-        Raises:
-            UsageError: a peer is too old. It would not know these questions, and would drop a pack.
-        """
-        if count < LEAST_BATCH:
-            return False
-        refuse_too_old(self.ask_members().members)
-        return True
+        """Return whether so many names are to share their questions."""
+        return count >= LEAST_BATCH
 
     def look_up(
         self, names: Sequence[str], *, is_raw: bool = False, is_for_put: bool = False

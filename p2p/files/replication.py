@@ -15,7 +15,7 @@ the item                                                        verdict
 is short, even if the awaited peers return                      `Copy`, to present peers with room; or `Wait`
 is short, and a job reads it or no copy counts                  the same
 is short only until the awaited peers return                    `Wait`
-has more than R copies that count                               `Drop`; `Wait` if a member is too old
+has more than R copies that count                               `Drop`
 ==============================================================  ==============================================
 
 Why drops are safe
@@ -33,10 +33,6 @@ whatever the others do.
 
 *Zones.* The retained holders are in R zones, or in all zones that had a copy. So drops cost no zone that is
 needed.
-
-*A peer that is too old* (`membership.features`) may drop its copies by other rules. We never rely on one of
-them: we drop nothing while such a peer is in the ring, and one outside the ring does not count. Nor do we
-send it a copy.
 
 *Not covered.* A retained holder may lose its copy, begin to leave, or restart with another weight or zone,
 just after its report. That counts as the loss of a peer. Callers keep this window short: they drop only on
@@ -59,7 +55,6 @@ from msgspec import Struct
 
 from mapreduce.engines.ring.replicas.broken_disks import without_broken
 from mapreduce.engines.ring.replicas.placement import can_hold, can_work, failing_disks
-from membership.features import is_too_old
 from membership.ring import Ring
 from membership.ring_types import RingPeer, key_position
 from membership.view import NodeId, View
@@ -82,7 +77,6 @@ class Peers(Struct, frozen=True, kw_only=True):
         failing: The disks of these peers are failing, so no other peer relies on them when it drops a copy.
         awaited: These peers are absent or leaving, and are expected back.
         retiring: These peers are leaving, and are not expected back.
-        has_too_old_peer: Some member is too old to follow this rule, so no copy is dropped.
     """
 
     ring: Ring
@@ -92,7 +86,6 @@ class Peers(Struct, frozen=True, kw_only=True):
     failing: frozenset[NodeId]
     awaited: frozenset[NodeId]
     retiring: frozenset[NodeId]
-    has_too_old_peer: bool
 
     @classmethod
     def of(cls, view: View, reported: Iterable[NodeId], awaited: Iterable[NodeId]) -> Peers:
@@ -105,11 +98,10 @@ class Peers(Struct, frozen=True, kw_only=True):
             ring=_ring_of(tuple([RingPeer(one.id, one.weight, one.zone) for one in members if one.weight])),
             zones={one.id: one.zone for one in view if one.zone},
             present=present,
-            takers=frozenset(one.id for one in heard if can_hold(one) and not is_too_old(one)),
+            takers=frozenset(one.id for one in heard if can_hold(one)),
             failing=frozenset(failing_disks(view)),
             awaited=expected,
             retiring=frozenset(one.id for one in heard if not can_work(one)) - expected,
-            has_too_old_peer=any(map(is_too_old, view.ring_members)),
         )
 
     def may_keep(self, node: NodeId) -> bool:
@@ -154,7 +146,7 @@ class Copy(Struct, frozen=True):
 class Wait(Enum):
     """The item has too few or too many copies, and nothing is done about that yet."""
 
-    FOR_PEERS = auto()  # to return, to report or to be upgraded
+    FOR_PEERS = auto()  # to return or to report
     FOR_ROOM = auto()
 
 
@@ -184,8 +176,6 @@ def decide(item: Item, peers: Peers, has_room: Callable[[NodeId], bool]) -> Copy
         wait = repair
     if len(counted) <= item.replicas:
         return wait
-    if peers.has_too_old_peer:
-        return wait or Wait.FOR_PEERS
     ranked = [node for node in dict.fromkeys((*item.recorded, *clockwise)) if node in counted]
     surplus = tuple([node for node in sorted(counted) if _is_surplus(node, ranked, item.replicas, peers)])
     return Drop(surplus) if surplus else wait

@@ -39,7 +39,7 @@ class MembersAre(Struct, frozen=True, kw_only=True, array_like=True):
     `me` is its id, `health` its own ill health (0 is well).  `refused` counts what it has turned away since
     its start, by kind; `counters` what else it has counted.  `cut_off` says why it cannot talk to its ring
     (`p2p.peer.cut_off`).  `awaited` has the seconds for which repairs still wait for each absent peer
-    (`p2p.files.absences`).
+    (`p2p.files.absences`).  `earlier_peers` names the peers that are absent because of their release.
     """
 
     number: UInt
@@ -53,6 +53,7 @@ class MembersAre(Struct, frozen=True, kw_only=True, array_like=True):
     cut_off: Text = ""
     awaited: _Counts = {}
     shortfall: Shortfall = Shortfall()
+    earlier_peers: Text = ""
 
 
 class Refused(Struct, frozen=True, kw_only=True, array_like=True):

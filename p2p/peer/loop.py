@@ -55,9 +55,10 @@ from p2p.errors import (
 from p2p.messages.pages import MAX_MESSAGE_BYTES, PageMessage
 from p2p.messages.questions import Refused
 from p2p.messages.refusals import Refusals
+from p2p.messages.releases import COMMON_VERSION, in_version, is_work, refusal_of_client
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat, speaking_peer
-from p2p.peer.cut_off import CUT_OFF, REFUSED_MEANWHILE, CutOff
+from p2p.peer.cut_off import CUT_OFF, REFUSED_MEANWHILE, OtherReleases
 from p2p.peer.draining import Draining
 from p2p.peer.forwarding import FORWARD_ROOM, Forward, Forwarding
 from p2p.peer.large_frames import LargeFrames, frame_in
@@ -131,11 +132,12 @@ class Peer:
         self._forwarding = Forwarding(self.swim, self.transport, self._counters)
         self._large_frames = LargeFrames(self.transport)
         self._paged_frames = PagedFrames()
-        self._cut_off = CutOff(self.wire.version)
+        self._others = OtherReleases(self.wire.version)
+        self._release_warning = ""
         self._held_back: list[tuple[Arrival, bool]] = []
         self._decides_at = -inf
         self.answers = RingQueries(
-            self.cluster, self.swim, lambda: self._refusals.counts, self.counters, self.cut_off, self.engine
+            self.cluster, self.swim, lambda: self._refusals.counts, self.counters, self._others, self.engine
         )
         self._draining = Draining(self.swim, self.engine)
         self._services: tuple[Service, ...] = (
@@ -207,7 +209,7 @@ class Peer:
 
     def cut_off(self, now: float) -> str:
         """Why this peer cannot talk to its ring, and takes no jobs and no files; "" if it can."""
-        return self._cut_off.reason(self.swim.view, now)
+        return self._others.cut_off(self.swim.view, now)
 
     def _may_be_cut_off(self, now: float) -> bool:
         """Whether it is too early to know, because no seed has answered yet."""
@@ -323,7 +325,7 @@ class Peer:
 
     def _take(self, arrival: Arrival, now: float, *, is_joined: bool = False) -> None:
         try:
-            envelope = self._gate.admit(arrival.frame, arrival.role, is_joined=is_joined)
+            envelope = self._admitted(arrival, is_joined=is_joined)
             if isinstance(envelope.message, Forward):
                 self._judge_inner(envelope.message, arrival.role)
         except WireError as refusal:
@@ -360,6 +362,28 @@ class Peer:
         self._perform(service.receive(message, origin, now), now)
         self._turns.did(type(message).__name__)
 
+    def _admitted(self, arrival: Arrival, *, is_joined: bool) -> Envelope:
+        """Pass a frame through the gate, by the rules of `p2p.messages.releases`.
+
+        Raises:
+            WireError: it may not come in.
+        """
+        connection = arrival.connection
+        if connection is not None:
+            connection.is_foreign = False
+        try:
+            return self._gate.admit(arrival.frame, arrival.role, is_joined=is_joined)
+        except WrongVersion as refusal:
+            if connection is None or speaking_peer(arrival.frame) is not None:
+                raise
+            connection.is_foreign = True
+            if refusal.theirs != COMMON_VERSION:
+                raise
+            envelope = self._gate.admit(in_version(arrival.frame, self.wire.version), arrival.role)
+            if is_work(envelope.message, self.wire):
+                raise
+            return envelope
+
     def _take_pages(self, envelope: Envelope, arrival: Arrival, now: float) -> None:
         answer, frames = self._paged_frames.receive(envelope.message, envelope.sender, now)
         member = self.swim.get(envelope.sender) if arrival.role >= Role.PEER else None
@@ -381,16 +405,16 @@ class Peer:
 
     def _refuse(self, arrival: Arrival, refusal: WireError, now: float) -> None:
         self._count_refusal(refusal.kind, f"from {arrival.remote}: {refusal}", now)
-        # Clients never answer, and their frames show that they are not peers.
-        if isinstance(refusal, WrongVersion) and arrival.role >= Role.PEER:
+        refused = Refused(number=0, kind=refusal.kind, text=str(refusal))
+        if isinstance(refusal, WrongVersion):
             speaker = speaking_peer(arrival.frame)
-            if speaker is not None:
-                self._cut_off.hear(speaker, refusal.theirs, arrival.remote, now)
+            if speaker is None:
+                refused = refusal_of_client(refusal.theirs, refusal.ours)
+            elif arrival.role >= Role.PEER:
+                self._others.hear(speaker, refusal.theirs, arrival.remote, now)
         # A refusal gets no refusal in reply, or two peers would exchange them for ever.
         if arrival.connection is not None and worth_telling(refusal):
-            self._reply(
-                Reply(arrival.connection, Refused(number=0, kind=refusal.kind, text=str(refusal))), now
-            )
+            self._reply(Reply(arrival.connection, refused), now)
 
     # ---- what is to be done --------------------------------------------------------------------------------
 
@@ -438,19 +462,22 @@ class Peer:
             self.transport.send(say.address, frame)
 
     def _reply(self, reply: Reply, now: float) -> None:
-        frame = self._framed_or_paged(reply.message, MAX_CONTROL_BYTES, now)
+        is_foreign = reply.connection.is_foreign
+        frame = self._framed_or_paged(reply.message, MAX_CONTROL_BYTES, now, is_foreign=is_foreign)
         if frame is not None:
             self._counters["frames_sent"] += 1
             self.transport.reply(reply.connection, frame)
 
-    def _framed_or_paged(self, message: object, most_bytes: int, now: float) -> bytes | None:
+    def _framed_or_paged(
+        self, message: object, most_bytes: int, now: float, *, is_foreign: bool = False
+    ) -> bytes | None:
         """Return a message's frame, or one that lists its pages if it is longer than `most_bytes`."""
-        frame = self._framed(message, MAX_MESSAGE_BYTES)
+        frame = self._framed(message, MAX_MESSAGE_BYTES, is_foreign=is_foreign)
         if frame is None or len(frame) <= most_bytes:
             return frame
-        return self._framed(self._paged_frames.announce(frame, now))
+        return self._framed(self._paged_frames.announce(frame, now), is_foreign=is_foreign)
 
-    def _framed(self, message: object, max_bytes: int = 0) -> bytes | None:
+    def _framed(self, message: object, max_bytes: int = 0, *, is_foreign: bool = False) -> bytes | None:
         me = self.swim.me
         envelope = Envelope(
             cluster=self.cluster,
@@ -460,11 +487,12 @@ class Peer:
             message=message,
         )
         try:
-            return self.wire.encode(envelope, max_bytes)
+            frame = self.wire.encode(envelope, max_bytes)
         except (OversizedFrame, MalformedFrame) as error:
             self._counters["frames_not_sendable"] += 1
             self._warn(f"cannot send {type(message).__name__}: {error}")
             return None
+        return in_version(frame, COMMON_VERSION) if is_foreign else frame
 
     def _announce(self, event: Event, now: float) -> None:
         if isinstance(event, SeedSilent):
@@ -497,20 +525,10 @@ class Peer:
         self._paged_frames.expire(now)
         for line in self._refusals.due(now):
             self._warn(line)
-        self._tell_whether_cut_off(now)
-
-    def _tell_whether_cut_off(self, now: float) -> None:
-        """Gossip whether we are cut off: peers that joined through us may not have met the other version."""
-        reason = self._cut_off.own_reason(self.swim.view, now)
-        said = dict(self.swim.me.meta)
-        if self.swim.stopped or bool(reason) == (CUT_OFF in said):
-            return
-        if reason:
-            said[CUT_OFF] = "1"
-        else:
-            del said[CUT_OFF]
-        self._warn(reason or "this peer is not cut off any more")
-        self._perform(self.swim.update_self(now, meta=tuple(sorted(said.items()))), now)
+        warning = self.cut_off(now) or self._others.earlier_peers(self.swim.view, now)
+        if warning and warning != self._release_warning:
+            self._warn(warning)
+        self._release_warning = warning
 
     def _take_notices(self, now: float) -> None:
         for notice in self.transport.take_notices():

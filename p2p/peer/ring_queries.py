@@ -32,6 +32,7 @@ from p2p.messages.ring import (
     WhyLine,
 )
 from p2p.messages.shortfall import Shortfall
+from p2p.peer.cut_off import OtherReleases
 from p2p.transport.interface import Connection
 
 __all__ = ["RingQueries", "describe"]
@@ -57,7 +58,7 @@ class RingQueries(Service):
         swim: It is only read.
         refused: It gives the counters of refusals.
         counters: It gives all other counters.
-        cut_off: It returns why this peer is cut off from its ring, or "".
+        others: It knows the peers of other releases.
         engine: It knows what the ring lacks and waits for.
     """
 
@@ -67,7 +68,7 @@ class RingQueries(Service):
     _swim: Swim
     _refused: Callable[[], Mapping[str, int]]
     _counters: Callable[[], Mapping[str, int]]
-    _cut_off: Callable[[float], str]
+    _others: OtherReleases
     _engine: EngineService | None = None
 
     def __post_init__(self) -> None:
@@ -133,9 +134,10 @@ class RingQueries(Service):
             members=view.members,
             refused=dict(self._refused()),
             counters=dict(self._counters()),
-            cut_off=self._cut_off(now),
+            cut_off=self._others.cut_off(view, now),
             awaited={node: ceil(end - now) for node, end in awaited.items() if end > now},
             shortfall=Shortfall() if engine is None else engine.shortfall(now, question.counts_files),
+            earlier_peers=self._others.earlier_peers(view, now),
         )
 
     def _where(self, question: AskWhere) -> WhereIs:

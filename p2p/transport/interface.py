@@ -69,14 +69,16 @@ class Connection:
     """The destination of a reply; opaque outside the transport that created it.
 
     All frames from one connection refer to the same object. The receiver may store the sender's identity in
-    `speaker` and read it again from that connection's `HungUp`, whose time it notes in `closed_at`.
+    `speaker` and read it again from that connection's `HungUp`, whose time it notes in `closed_at`. In
+    `is_foreign` it notes that the sender is a client of another release.
     """
 
-    __slots__ = ("closed_at", "speaker")
+    __slots__ = ("closed_at", "is_foreign", "speaker")
 
     def __init__(self) -> None:
         self.speaker = ""
         self.closed_at = inf
+        self.is_foreign = False
 
     def is_link_idle(self) -> bool:
         """Like `Transport.is_link_idle`, for replies. Ask this when a frame has just arrived."""

@@ -232,9 +232,6 @@ class WholeOutput(RemoteOutput):
         if known is not None and self._has_changed_folders(source.promised, known):
             raise changed_meanwhile(self._name)
         is_due = outputs.is_due(source.promised, source.job, source.ended_at_s, known)
-        if is_due and self._overwrite:  # a client of release 0.3 writes plain files
-            marker = self._client.stored(f"{self._entry_name}/{SUCCESS}")
-            is_due = marker is None or marker.is_removal or marker.made_at_s <= source.ended_at_s
         if not is_due:
             self._warn_of_later()
         return not is_due

@@ -57,9 +57,8 @@ PROOF_LIMIT_S = 120.0
 SSH_FOLDER = "ssh"
 MAX_LOG_BYTES = 16 << 20  # a larger log becomes peer.log.1 at the next start
 _IMPORT_CHECK = "import msgpack, msgspec, xxhash, zmq, zstandard"
-# A host's environment may hold an earlier release. Each knows these names (`mapreduce.moved`).
-_COMPILING, _PROOF = "p2p.hosts.extensions", "p2p.hosts.proof"
-_HOST_ADVICE, _HOST_LINKS = "p2p.shares.host_advice", "p2p.shares.host_links"
+_COMPILING, _PROOF = "p2p.extensions.hosts.compiling", "p2p.extensions.hosts.proof"
+_HOST_ADVICE, _HOST_LINKS = "p2p.extensions.shares.peer.host_advice", "p2p.extensions.shares.peer.host_links"
 
 
 def this_platform() -> dict[str, str]:
@@ -87,6 +86,7 @@ class Agent:
         """Choose the peer's directory, unless it is given, and describe the host. Changes nothing."""
         self._directory = Path(directory) if directory else directory_here(parent, cluster, ring)
         last_start = self._last_start()
+        environment = self._directory / f"env-{last_start.get('digest')}"
         return {
             "directory": directory or str(self._directory),
             "bits": 64 if sys.maxsize > 1 << 32 else 32,  # a 64-bit kernel may run a 32-bit system
@@ -99,7 +99,8 @@ class Agent:
             ],
             "started": last_start if self._pid() else None,
             "last_start": last_start,
-            "release": _release_in(self._directory / f"env-{last_start.get('digest')}"),
+            "release": _constant_in(environment, "RELEASE"),
+            "level": int(_constant_in(environment, "LEVEL") or 0) if last_start else None,
             "has_data": os.path.exists(self._directory / "data"),
         }
 
@@ -414,10 +415,10 @@ def _why_ssh_fails(arguments: list[str]) -> str:
     return (done.stderr.decode(errors="replace").strip() or "ssh fails") if done.returncode else ""
 
 
-def _release_in(root: Path) -> str:
-    """Return an environment's release; "" if unknown. It is not run, since its Python may be gone."""
+def _constant_in(root: Path, name: str) -> str:
+    """Read a constant of `membership.features`; "" if unknown. The environment's Python may be gone."""
     for path in root.glob("lib/*/site-packages/membership/features.py"):
-        if found := re.search(r'(?m)^RELEASE\b.*"([\w.]+)"', text_of(path)):
+        if found := re.search(rf'(?m)^{name}\b.*= "?([\w.]+)', text_of(path)):
             return found[1]
     return ""
 

@@ -89,8 +89,8 @@ def up(hosts: Sequence[str], quiet: bool, **given: Any) -> int:
     If it lacks this machine's minor version of Python, that is sent too. Other peers connect to the address
     at which its SSH server was reached, or to IP if you give one.
 
-    Repeat the command to add hosts, restart dead peers, or upgrade the peers one at a time. Options are
-    remembered. They apply to the hosts that you name, or to all if you name none. To use your ring from
+    Repeat the command to add hosts, restart dead peers, or upgrade the ring once its jobs have ended. Options
+    are remembered. They apply to the hosts that you name, or to all if you name none. To use your ring from
     another computer, run this command there with any one of its hosts.
 
     Exits with 1 if some hosts failed, and with 3 if no host of the ring is ready.

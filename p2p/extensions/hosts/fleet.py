@@ -47,6 +47,7 @@ class Host:
         over_ssh: Its peer should dial through SSH.
         digest: Its peer should run the environment with this digest.
         has_started: This command has started its peer with the wanted settings.
+        was_woken: This command has started its stopped peer as it last ran.
         is_placed: This command has chosen its directory, below `--remote-dir`.
         needs_person: A login to it may ask the user, for example for a password.
         lack: The login raised this error because the host had no Python of our version.
@@ -63,6 +64,7 @@ class Host:
     digest: str = ""
     is_running: bool = False
     has_started: bool = False
+    was_woken: bool = False
     is_placed: bool = False
     needs_person: bool = False
     lack: NoPython | None = None

@@ -33,7 +33,7 @@ from p2p.transport import tunnel
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["confirm_end_of_work", "declare_lost", "hand_over"]
+__all__ = ["confirm_end_of_work", "declare_lost", "hand_over", "wake"]
 
 VERDICT_LIMIT_S = 20.0  # for the ring to notice a loss
 LOGIN_LIMIT_S = 20.0
@@ -126,9 +126,7 @@ def hand_over(fleet: Fleet, access: SshAccess, others: Sequence[SavedHost]) -> N
     if not has_staying_peers:
         return
     stopped = [host for host in holding if not host.is_running]
-    if stopped and fleet.saved.over_ssh:
-        _grant_access(access, stopped)
-    woken = _wake(fleet, [host for host in stopped if not host.failure])
+    woken = wake(fleet, access, stopped)
     running = [*were_running, *woken]
     if fleet.saved.over_ssh:
         _await_logins(fleet, running)
@@ -151,6 +149,15 @@ def hand_over(fleet: Fleet, access: SshAccess, others: Sequence[SavedHost]) -> N
     if absent:
         remedy = f"start them with 'ringreduce up {absent}'"
     raise DataWouldBeLost(f"nothing is deleted: {problem}; {remedy}, or lose this data with --force")
+
+
+def wake(
+    fleet: Fleet, access: SshAccess, stopped: Sequence[Host], *, is_any_version: bool = True
+) -> list[Host]:
+    """Like `_wake`, and first give the hosts their access to a ring over SSH again."""
+    if stopped and fleet.saved.over_ssh:
+        _grant_access(access, stopped)
+    return _wake(fleet, [host for host in stopped if not host.failure], is_any_version=is_any_version)
 
 
 def _grant_access(access: SshAccess, stopped: Sequence[Host]) -> None:
@@ -186,12 +193,12 @@ def _await_logins(fleet: Fleet, hosts: Sequence[Host]) -> None:
     fleet.each(ask, hosts)
 
 
-def _wake(fleet: Fleet, hosts: Sequence[Host]) -> list[Host]:
+def _wake(fleet: Fleet, hosts: Sequence[Host], *, is_any_version: bool = True) -> list[Host]:
     """Start stopped peers as they last ran, and return the hosts where a peer runs."""
     running = []
 
-    def wake(host: Host) -> None:
-        facts = fleet.open(host, is_any_version=True)
+    def start_as_before(host: Host) -> None:
+        facts = fleet.open(host, is_any_version=is_any_version)
         try:
             if facts["started"] is None:
                 arguments = host.routed(facts["last_start"]["arguments"])  # the ring may have switched since
@@ -200,7 +207,7 @@ def _wake(fleet: Fleet, hosts: Sequence[Host]) -> list[Host]:
             running.append(host)
         except HostFailed as error:
             fleet.warn(f"warning: {host.saved.name}: {error}")
-            fleet.open(host, is_any_version=True)
+            fleet.open(host, is_any_version=is_any_version)
 
-    fleet.each(wake, [host for host in hosts if host.facts["last_start"]])
+    fleet.each(start_as_before, [host for host in hosts if host.facts["last_start"]])
     return running

@@ -5,16 +5,16 @@ Theory
 `up` compares each host with what it should run, so it can be repeated at any time. Its steps:
 
 1. Log in to all hosts, and take up what another computer has left there (`p2p.extensions.hosts.taking_up`).
-   Refuse an unwanted downgrade. Send a Python to those without ours, and choose each peer's address.
+   Refuse an unwanted downgrade. Send a Python to those without ours. Refuse to change the release beside
+   unfinished jobs (`p2p.extensions.hosts.upgrading`). Choose each peer's address.
 2. Install what is missing, build the compiled core, and make a real call with it
    (`p2p.extensions.hosts.proof`). A running peer keeps its own environment meanwhile.
 3. Probe both ports between all hosts, directly or through SSH (`p2p.extensions.hosts.ssh_access`). A peer
    that no other host can reach would hang jobs, so it is not started.
-4. Stop the peers that change their network, and all if one is too old to share a ring with ours
-   (`membership.features`). Start the peers that do not run. If none runs, one starts first, so that all
-   others join one ring. Then choose the clients' route.
-5. Restart the outdated peers one at a time, each after all peers have seen the one before. The first failure
-   ends this step, and a peer that did not start is started as it was before.
+4. Stop the peers that change their release or their network. Start the peers that do not run. If none runs,
+   one starts first, so that all others join one ring. Then choose the clients' route.
+5. Restart the peers whose packages or settings have changed, one at a time, each after all peers have seen
+   the one before. The first failure ends this step, and a peer that did not start is started as it was.
 6. Wait until every peer sees all others.
 7. Have the hosts start their peers at boot, or no longer, and leave the list of hosts there.
 
@@ -38,14 +38,13 @@ from functools import partial
 from pathlib import Path
 
 from mapreduce.system.plain_text import some_of
-from membership.features import is_too_old
 from membership.view import Status
 from p2p.client.connection import Client
 from p2p.errors import PeerError
 from p2p.extensions.hosts.disk_space import report_space
 from p2p.extensions.hosts.downgrades import check_downgrade
 from p2p.extensions.hosts.fleet import MAX_HOSTS, Fleet, Host
-from p2p.extensions.hosts.leaving import confirm_end_of_work, declare_lost, hand_over
+from p2p.extensions.hosts.leaving import confirm_end_of_work, declare_lost, hand_over, wake
 from p2p.extensions.hosts.login import HostFailed, is_local
 from p2p.extensions.hosts.network import choose_addresses, hold_ports, probe_links, probe_ports
 from p2p.extensions.hosts.packages import Packages
@@ -56,6 +55,7 @@ from p2p.extensions.hosts.ssh_access import SshAccess
 from p2p.extensions.hosts.taking_up import TakenUp, digest_of, follow_hosts, leave_copies, meet_hosts
 from p2p.extensions.hosts.trial_ring import leave_out_trial_ring, mark_trial_ring
 from p2p.extensions.hosts.undoing import Undoing
+from p2p.extensions.hosts.upgrading import check_jobs, hold_back, is_change_due, outdated_hosts
 from p2p.transport import keys as key_files
 from p2p.transport import saved_ring, tunnel
 from p2p.transport.keys import KEY_FILE, KeySet
@@ -133,6 +133,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
 
         Raises:
             TakenUp: The keys or `ring.json` were replaced, so the command must begin again.
+            UsageError: the release may not change.
         """
         scratch = Path(self._stack.enter_context(tempfile.TemporaryDirectory(prefix="ringreduce-up-")))
         packages = Packages(self.saved.packages, scratch)
@@ -146,6 +147,10 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
             return []
         check_downgrade(self._fleet, is_wanted=wishes.downgrades)
         self._fleet.provide_pythons(Pythons(scratch))
+        changes_release = is_change_due(self._fleet)
+        if changes_release:
+            self._wake_outdated()
+            check_jobs(self._fleet)
         mark_trial_ring(self._fleet, wishes.named)
         choose_addresses(self._fleet)
         self._fleet.each(hold_ports, self._fleet.working)
@@ -153,28 +158,14 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
         self._fleet.each(lambda host: self._install(host, packages), self._fleet.working)
         self._fleet.each(self._build_core, self._fleet.working)
         self._fleet.each(self._prove, self._fleet.working)
-        is_too_old = self._has_too_old_peers()
+        living = check_jobs(self._fleet) if changes_release else set()  # again, since installing takes long
         self._connect(self.saved.over_ssh if wishes.over_ssh is None else wishes.over_ssh)
         self.left_out = leave_out_trial_ring(self._fleet)
-        changing = [host for host in self._fleet.working if host.is_switching or host.is_moving]
-        if is_too_old:
-            self._stop(self._fleet.working, "their release is too old to be upgraded one peer at a time")
-        elif changing:
-            self._stop(changing, "the network changes; jobs continue when they are back")
-        untouched = [host for host in self._fleet.working if host.is_running and not host.has_started]
-        outdated = [host for host in untouched if host.facts["started"] != host.wanted]
-        for host in untouched:
-            if host not in outdated:
-                self._remember(host)
-                self._tell(f"{host.saved.name}: already running at {host.address}")
-        while self._fleet.stopped and self._fleet.stopped == self._fleet.working:
-            self._start(self._fleet.stopped[:1])
-        self._start(self._fleet.stopped)
-        for host in changing:
-            if host.failure and not host.is_running and not is_too_old:
-                self._undoing.roll_back(host)
+        if changes_release:
+            hold_back(self._fleet, living)
+        to_restart = self._stop_and_start(changes_release=changes_release)
         self._choose_route(wishes.via)
-        self._upgrade(outdated)
+        self._restart_in_turn(to_restart)
         for host, reason in self._await_ring().items():
             self._fleet.fail(host, reason)
         self._fleet.each(self._arrange_boot, self._fleet.working)
@@ -398,18 +389,44 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
                 break
         return answers
 
-    def _has_too_old_peers(self) -> bool:
-        """Ask the ring, by the route that its clients have used so far."""
-        running = [
-            host.saved.address for host in self._fleet.working if host.is_running and host.saved.address
-        ]
-        if not running:
-            return False
-        try:
-            with Client(self._keys, running) as client:
-                return any(map(is_too_old, client.ask_members().members))
-        except PeerError:
-            return False  # step 6 reports peers that do not answer
+    def _wake_outdated(self) -> None:
+        """Start stopped peers with the release that they have: only then can they name their jobs."""
+        stopped = [host for host in outdated_hosts(self._fleet) if not host.is_running and host.saved.address]
+        woken = wake(self._fleet, self._access, stopped, is_any_version=False)
+        if not woken:
+            return
+        for host in woken:
+            host.is_running = host.was_woken = host.saved.is_up = True
+            last_start = host.facts["last_start"]
+            host.facts["started"] = last_start | {"arguments": host.routed(last_start["arguments"])}
+            self._tell(f"{host.saved.name}: started with the release that it has")
+        ring = saved_ring.load(self._directory)  # the other settings of this command are not proven yet
+        for saved in ring.hosts:
+            saved.is_up |= any(host.saved.name == saved.name for host in woken)
+        saved_ring.store(ring, self._directory)
+        self._await_ring(outdated_hosts(self._fleet))
+
+    def _stop_and_start(self, *, changes_release: bool) -> list[Host]:
+        """Do step 4, and return the hosts for step 5."""
+        fleet = self._fleet
+        outdated = outdated_hosts(fleet)
+        self._stop(outdated, "a ring runs one release")
+        moving = [host for host in fleet.working if host.is_switching or host.is_moving]
+        self._stop(moving, "the network changes; jobs continue when they are back")
+        untouched = [host for host in fleet.working if host.is_running and not host.has_started]
+        to_restart = [host for host in untouched if host.facts["started"] != host.wanted]
+        for host in untouched:
+            if host not in to_restart:
+                self._remember(host)
+                self._tell(f"{host.saved.name}: already running at {host.address}")
+        while fleet.stopped and fleet.stopped == fleet.working:
+            self._start(fleet.stopped[:1])
+        self._start(fleet.stopped)
+        is_undone = changes_release and not any(host.has_started for host in fleet.hosts)
+        for host in outdated if is_undone else moving:
+            if host.failure and not host.is_running:
+                self._undoing.roll_back(host)
+        return to_restart
 
     def _stop(self, hosts: Sequence[Host], reason: str) -> None:
         def stop(host: Host) -> None:
@@ -417,16 +434,18 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
             host.is_running = False
 
         running = [host for host in hosts if host.is_running]
+        if not running:
+            return
         self._tell(f"stopping the peers of {', '.join(host.saved.name for host in running)}: {reason}")
         self._fleet.each(stop, running)
 
-    def _upgrade(self, outdated: Sequence[Host]) -> None:
+    def _restart_in_turn(self, hosts: Sequence[Host]) -> None:
         def stop(host: Host) -> None:
             self._tell(f"{host.saved.name}: restarting, because its software or settings have changed")
             host.call("stop")
             host.is_running = False
 
-        for number, host in enumerate(outdated):
+        for number, host in enumerate(hosts):
             self._fleet.each(stop, [host])
             if not host.failure:
                 self._start([host])
@@ -435,7 +454,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
             if not host.failure and (problems := self._await_ring()):
                 self._fleet.fail(host, problems.get(host) or "the ring is incomplete after its restart")
             if host.failure:
-                for other in outdated[number + 1 :]:
+                for other in hosts[number + 1 :]:
                     self._fleet.fail(
                         other, f"it runs unchanged, because the restart of {host.saved.name} failed"
                     )
@@ -455,11 +474,11 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
         unswitched = [one for one in self._fleet.hosts if one.ran_over_ssh and not one.has_started]
         self._access.settle(is_used=self.saved.over_ssh or bool(unswitched))
 
-    def _await_ring(self) -> dict[Host, str]:
-        """Wait until every peer sees all others alive; return what is wrong with those that do not."""
+    def _await_ring(self, hosts: Collection[Host] = ()) -> dict[Host, str]:
+        """Wait until all peers, or those of `hosts`, see each other; return what is wrong with the rest."""
         deadline = time.monotonic() + JOIN_LIMIT_S
         while True:
-            views = self._views()
+            views = {host: view for host, view in self._views().items() if not hosts or host in hosts}
             answering = [host for host, view in views.items() if isinstance(view, set)]
             problems = {}
             for host, view in views.items():

@@ -1,109 +1,89 @@
-"""New work needs this release on every peer. Jobs of the previous release's clients run on both."""
+"""A client prefers peers of its own release, may ask the others, and sends them no work."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
+from collections.abc import Callable
 
 import pytest
 
 from mapreduce.errors import UsageError
-from mapreduce.interfaces.jobs import Job
-from mapreduce.packing.specs.bundling import bundle
-from mapreduce.packing.specs.spec import JobCode, JobPlan, JobSpec, StepPlan
-from mapreduce.packing.specs.spec_building import spec_of
-from mapreduce.packing.user_code.code_packing import pack
-from mapreduce.plan import LAUNCH_VARIABLE
-from membership.features import LEVEL, said_of_us
+from mapreduce.system.warning_lines import forget_warnings
+from membership.features import LEVEL
 from membership.view import Member, NodeId
-from p2p.client import releases
-from p2p.client.sending.submit_client import SubmitClient
-from p2p.errors import NewerFormat
-from p2p.messages.inquiries import Vet
-from p2p.messages.jobs import Submit, Submitted
-from p2p.messages.questions import MembersAre
-from p2p.messages.specs import MAX_SPEC_BYTES, pack_spec
-from p2p.messages.stored import Stored
-from p2p.transport.keys import generate
-from p2p.transport.zmq_transport import new_key_pair
-from tests.p2p.peer.test_peer_engine import Talking
+from p2p.client import connection
+from p2p.client.connection import Client
+from p2p.client.releases import require_this_release
+from p2p.errors import NoPeerReached, RequestRefused
+from p2p.messages.jobs import Submitted
+from p2p.messages.wire import WireFormat
+from p2p.peer.loop import Peer
+from p2p.peer.message_table import KINDS
+from tests.p2p.peer.test_cut_off import LATER, SUBMIT
+from tests.p2p.peer.test_peer import KEYS, STEP_S, WIRE, World
 
-OF_0_13 = (("level", "32"), ("release", "0.13.0"))
-SPECS_OF_0_13 = Stored(JobSpec, "a job's spec", 14, MAX_SPEC_BYTES)
+EARLIER = WireFormat(KINDS, version=LEVEL - 1)
 
 
-class AmongOlderPeers(Talking):
-    def _known(self) -> list[Member]:
-        return [Member(one.node, f"memory:{one.node}", meta=OF_0_13) for one in self.members[1:]]
+class Submitter(Client):
+    topics = frozenset({"ring", "jobs"})
 
 
 @pytest.fixture
-def peer(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[AmongOlderPeers]:
-    made = AmongOlderPeers(tmp_path)
-    monkeypatch.setattr(made.engine.parts.vetting, "look_at", lambda *_: None)
-    yield made
-    made.engine.close()
+def world() -> World:
+    return World()
 
 
-def offer(peer: AmongOlderPeers, monkeypatch: pytest.MonkeyPatch, **of_plan: Any) -> tuple[str, list[str]]:
-    """Return why the peer refuses a job, and which others it has asked about it."""
-    answers: list[Submitted] = []
-    monkeypatch.setattr(peer.engine.parts.submissions, "_tell_client", lambda _, one: answers.append(one))
-    plan = JobPlan(name="job", steps=(StepPlan(name="step"),), split_bytes=1, python="3.11", **of_plan)
-    spec = JobSpec(plan=plan, code=JobCode(job=b"", files={}, file=None, digest=""))
-    peer.hear(Submit(number=1, nonce="aa", spec=pack_spec(spec), upload=""), "client")
-    asked = [say.to for say in peer.said if isinstance(say.message, Vet)]
-    return "".join(answer.text for answer in answers), asked
+@pytest.fixture
+def client_of(world: World, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Client]:
+    def transport(*_: object, **__: object) -> object:
+        end = world.network.open(KEYS, listen=False)
+        monkeypatch.setattr(end, "wait", lambda _timeout_s: world.run(STEP_S))
+        return end
+
+    monkeypatch.setattr(connection, "ZmqTransport", transport)
+    monkeypatch.setattr(connection, "lines_to", lambda *_: NoLines())
+    forget_warnings()
+    return lambda *peers: Submitter(KEYS, [peer.swim.me.address for peer in peers], timeout_s=0.2)
 
 
-def test_a_peer_refuses_a_new_job_before_it_asks_older_peers(peer, monkeypatch) -> None:
-    refusal, asked = offer(peer, monkeypatch, level=LEVEL)
-    assert "memory:b, memory:c run an earlier release: run 'ringreduce up'" in refusal
-    assert asked == []
+class NoLines:
+    def borrow(self, _topics: object) -> None:
+        return None
 
 
-def test_a_peer_takes_the_job_of_an_older_client(peer, monkeypatch) -> None:
-    assert offer(peer, monkeypatch) == ("", ["b", "c"])
+def add(world: World, number: int, wire: WireFormat = WIRE, join: tuple[str, ...] = ()) -> Peer:
+    return world.add(f"peer{number}", address=f"127.0.0.{number}:1", wire=wire, join=join)
 
 
-def test_a_peer_refuses_an_older_clients_job_in_a_shared_folder(peer, monkeypatch) -> None:
-    refusal, asked = offer(peer, monkeypatch, share="ab")
-    assert refusal.endswith("upgrade ringreduce on the client")
-    assert asked == []
+def test_a_late_peer_is_passed_over_and_named(world, client_of, capsys) -> None:
+    late = add(world, 1, EARLIER)
+    ours = add(world, 2, join=(late.swim.me.address,))
+    world.run(1)
+    assert client_of(late, ours).ask_members().me == "peer2"
+    assert "an earlier release, which counts as absent: run 'ringreduce up'" in capsys.readouterr().err
 
 
-def test_a_peer_of_0_13_cannot_read_a_new_job() -> None:
-    job = Job(str.split)
-    spec = spec_of(job, bundle(pack(job)), [], {})
-    assert spec.plan.level == LEVEL
-    with pytest.raises(NewerFormat):
-        SPECS_OF_0_13.unpack(pack_spec(spec))
+def test_a_late_peer_does_not_stand_in_for_a_ring_that_was_met(world, client_of) -> None:
+    late, ours = add(world, 1, EARLIER), add(world, 2)
+    client = client_of(ours, late)
+    client.ask_members()
+    world.crash(ours)
+    with pytest.raises(NoPeerReached, match="it runs an earlier release"):
+        client.ask_members()
 
 
-def test_a_client_refuses_until_the_last_peer_is_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    ring = [Member(NodeId("a"), "127.0.0.1:1", meta=said_of_us()), Member(NodeId("b"), "b:1", meta=OF_0_13)]
-
-    def answer(client: SubmitClient, *_: object) -> MembersAre:
-        client.contact.members[:] = ring
-        return MembersAre(
-            number=1, cluster="", me="a", health=0, ring_digest=b"", members=(*ring,), refused={}, counters={}
-        )
-
-    monkeypatch.setattr(SubmitClient, "_ask_one", answer)
-    with SubmitClient(generate("ring", new_key_pair), ["127.0.0.1:1"]) as client:
-        with pytest.raises(UsageError, match=r"^not submitted: peer b:1 runs an earlier .*'ringreduce up'"):
-            client.check_release()
-        ring[1] = Member(NodeId("b"), "b:1", meta=said_of_us())
-        client.check_release()
-        assert client.contact.members == ring
+@pytest.mark.parametrize(("wire", "remedy"), [(EARLIER, "'ringreduce up'"), (LATER, "on this computer")])
+def test_a_ring_of_another_release_answers_questions_and_gets_no_work(world, client_of, wire, remedy) -> None:
+    client = client_of(add(world, 1, wire))
+    assert client.ask_members().me == "peer1"
+    with pytest.raises(RequestRefused, match=remedy):
+        client.ask(SUBMIT, Submitted)
+    assert client.ask_members().me == "peer1"
 
 
-def test_a_launched_script_waits_for_the_end_of_an_upgrade(monkeypatch: pytest.MonkeyPatch, capsys) -> None:
-    older = [Member(NodeId("b"), "b:1", meta=OF_0_13)]
-    upgraded = [Member(NodeId("b"), "b:1", meta=said_of_us())]
-    monkeypatch.setattr(releases, "ASK_EVERY_S", 0.0)
-    assert releases.outwait_upgrade(older, lambda: upgraded) == older
-    monkeypatch.setenv(LAUNCH_VARIABLE, "launch 1")
-    assert releases.outwait_upgrade(older, iter([older, upgraded]).__next__) == upgraded
-    assert capsys.readouterr().err.count("waiting, because peer b:1 runs an earlier release") == 1
+@pytest.mark.parametrize(
+    ("level", "remedy"), [(LEVEL - 1, "'ringreduce up'"), (LEVEL + 1, "on this computer")]
+)
+def test_no_job_is_prepared_for_a_ring_of_another_release(level: int, remedy: str) -> None:
+    with pytest.raises(UsageError, match=f"^not submitted: .*{remedy}"):
+        require_this_release([Member(NodeId("a"), "a:1", meta=(("level", str(level)),))], "not submitted")

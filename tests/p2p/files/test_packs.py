@@ -13,9 +13,7 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.errors import UsageError
 from mapreduce.packing.specs.spec import InputSplit
-from membership.features import PREVIOUS_LEVEL
 from p2p.client.files import FileClient, FileExists, FileRefused
 from p2p.client.sending.inputs import ring_path_of
 from p2p.client.storing import many_files
@@ -302,19 +300,15 @@ def test_a_surplus_pack_goes_unless_the_others_lack_one_of_its_files(ring, clien
     assert copies_on_disk(ring, "d/9") == (2 if is_whole else 3)
 
 
-@pytest.mark.parametrize("is_mixed", [False, True])
-def test_surplus_loose_copies_go_unless_an_older_peer_would_send_them_back(ring, client, meta, is_mixed):
+def test_surplus_loose_copies_go(ring, client):
     files = list(put(client).values())[1:]
     first, second = holders(ring, files[0])
     (third,) = set(ring.nodes.values()) - {first, second}
-    if is_mixed:
-        meta["level"] = str(PREVIOUS_LEVEL - 1)
-        join(ring, "old")
     for file in files:
         sources = sources_of(first.engine.parts.store, file, FILE_STAGE, PACK_ATTEMPT)
         third.engine.parts.store.take(file, FILE_STAGE, sources)
     ring.run(FREED_S)
-    assert len(segments(ring)) == 2 + is_mixed * len(files)
+    assert len(segments(ring)) == 2
 
 
 def test_the_two_segments_of_an_interrupted_trim_become_one(ring, client):
@@ -332,16 +326,6 @@ def test_a_repeated_put_restores_the_files_of_a_lost_pack(ring, client):
     lose(ring, client, holders(ring, file)[0])
     assert put(client, replicas=1, resumes=True)["d/1"] == file
     assert read_all(client) == FILES
-
-
-def test_a_peer_that_is_too_old_gets_no_copies_and_the_client_names_it(ring, client, meta):
-    put(client, replicas=4)
-    meta["level"] = str(PREVIOUS_LEVEL - 1)
-    older = join(ring, "old")
-    ring.run(30)
-    assert not files_of(older).blocks.mine
-    with pytest.raises(UsageError, match=f"too old .* peer {older.end.address} .* 'ringreduce up'"):
-        put(client, replaces=True)
 
 
 def test_a_peer_that_has_missed_one_of_many_names_catches_up_before_it_answers(ring, client):

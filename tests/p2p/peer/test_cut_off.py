@@ -1,4 +1,4 @@
-"""A peer that cannot talk to its former ring founds no second cluster."""
+"""Peers of different releases count each other as absent, and refuse the work of other clients."""
 
 from __future__ import annotations
 
@@ -7,144 +7,113 @@ from pathlib import Path
 
 import pytest
 
-from membership.features import said_of_us
-from membership.view import Member, NodeId, Status, View
-from p2p.messages.jobs import Submit
-from p2p.messages.questions import AskMembers, Refused
+from membership.view import Member, NodeId, View
+from p2p.messages.jobs import CancelJob, Submit
+from p2p.messages.questions import AskMembers, MembersAre, Refused
+from p2p.messages.releases import COMMON_VERSION, ENDINGS, LATER_RELEASE, is_work
 from p2p.messages.roles import Role
 from p2p.messages.wire import PROTOCOL_VERSION, WireFormat
-from p2p.peer.cut_off import CUT_OFF, LASTS_S, MAX_HEARD, CutOff
-from p2p.peer.loop import JOIN_PATIENCE_S
+from p2p.peer.cut_off import CUT_OFF, LASTS_S, MAX_HEARD, OtherReleases
+from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import KINDS
 from p2p.process.known_peers import FILE, MAX_PEERS, KnownPeers, known_peers
-from tests.p2p.peer.test_peer import Asker, World
+from tests.p2p.peer.test_peer import WIRE, Asker, World
 from tests.p2p.power import Power
 
-LOWER = WireFormat(KINDS, version=PROTOCOL_VERSION - 1)
+COMMON = WireFormat(KINDS, version=COMMON_VERSION)
+LATER = WireFormat(KINDS, version=PROTOCOL_VERSION + 1)
 SUBMIT = Submit(number=7, nonce="ab", spec=b"")
 
 
-def of(*members: Member) -> View:
-    return View.of(members)
-
-
-ME, OTHER = Member(NodeId("a"), "host:1", meta=said_of_us()), Member(NodeId("b"), "host:2")
-
-
-@pytest.mark.parametrize(
-    ("version", "view", "is_cut_off"),
-    [(2, of(ME), True), (2, of(ME, OTHER), True), (4, of(ME), True), (4, of(ME, OTHER), False)],
-)
-def test_the_lower_version_keeps_the_ring(version: int, view: View, is_cut_off: bool) -> None:
-    cut_off = CutOff(ours=3)
-    assert cut_off.reason(view, 0.0) == ""
-    cut_off.hear(NodeId("x"), version, "host:9", 1.0)
-    assert (f"host:9 speaks protocol version {version}" in cut_off.reason(view, 1.0)) is is_cut_off
-    assert cut_off.reason(view, 1.0 + LASTS_S) == ""
-
-
-def test_who_joins_a_ring_that_is_cut_off_is_cut_off_too() -> None:
-    marked = Member(NodeId("b"), "host:2", meta=((CUT_OFF, "1"),))
-    assert "host:2 has met peers" in CutOff(ours=3).reason(of(ME, marked), 0.0)
-    assert CutOff(ours=3).own_reason(of(ME, marked), 0.0) == ""
-
-
-@pytest.mark.parametrize(
-    ("level", "status", "is_cut_off"),
-    [("31", Status.ALIVE, True), ("31", Status.LEFT, False), ("32", Status.ALIVE, False)],
-)
-def test_no_release_before_the_previous_may_be_in_the_ring(
-    level: str, status: Status, is_cut_off: bool
-) -> None:
-    other = Member(NodeId("b"), "host:2", status=status, meta=(("level", level), ("release", "0.x")))
-    assert ("host:2 runs release 0.x" in CutOff(ours=3).reason(of(ME, other), 0.0)) is is_cut_off
-
-
-# -- in the loop ----------------------------------------------------------------------------------------
-
-
-def former_ring(world: World) -> str:
-    """Two peers of the lower version; returns an address."""
-    first = world.add("a", wire=LOWER).swim.me.address
-    world.add("b", join=(first,), wire=LOWER)
+def beside_two(world: World, wire: WireFormat) -> Peer:
+    """Return a peer of ours that tries to join two of another release."""
+    first = world.add("a", wire=wire).swim.me.address
+    world.add("b", join=(first,), wire=wire)
     assert world.run(10, world.agreed)
-    return first
+    return world.add("z", join=(first,))
 
 
-def test_a_peer_that_was_upgraded_alone_takes_no_jobs_and_says_why() -> None:
+def test_peers_of_an_earlier_release_are_absent_and_named_and_block_nothing() -> None:
     world = World()
-    upgraded = world.add("z", join=(former_ring(world),))
+    ours = beside_two(world, COMMON)
     world.run(2)
+    assert [len(peer.swim.view) for peer in world.peers] == [2, 2, 1]
     submitter = Asker(world, Role.SUBMIT)
-    (refused,) = submitter.ask(upgraded, SUBMIT)
-    assert isinstance(refused, Refused)
-    assert (refused.number, refused.kind) == (SUBMIT.number, CUT_OFF)
-    assert f"speaks protocol version {LOWER.version}" in refused.text
-    (members,) = submitter.ask(upgraded, AskMembers(number=1))
-    assert members.cut_off == refused.text
-    assert any(refused.text in line for line in world.logs[NodeId("z")])
-    # Those that it left go on as before.
-    assert all(not peer.cut_off(world.now) for peer in world.peers if peer is not upgraded)
+    assert submitter.ask(ours, SUBMIT) == []  # it has no engine, which would answer
+    (members,) = submitter.ask(ours, AskMembers(number=1))
+    assert members.earlier_peers.startswith("peer a ")
+    assert "'ringreduce up'" in members.earlier_peers
+    assert (members.cut_off, world.logs[NodeId("z")].count(members.earlier_peers)) == ("", 1)
 
 
-def test_a_job_that_comes_before_the_first_answer_waits_for_it() -> None:
+def test_a_peer_is_named_only_until_it_is_upgraded() -> None:
     world = World()
-    upgraded = world.add("z", join=(former_ring(world),))
-    submitter = Asker(world, Role.SUBMIT)
-    submitter.say(upgraded, SUBMIT)
-    world.run(JOIN_PATIENCE_S / 2)
-    assert [type(answer) for answer in submitter.heard()] == [Refused]
-
-
-def test_a_second_peer_that_joins_the_upgraded_one_takes_no_jobs_either() -> None:
-    world = World()
-    upgraded = world.add("z", join=(former_ring(world),))
+    ours = beside_two(world, COMMON)
     world.run(2)
-    second = world.add("y", join=(upgraded.swim.me.address,))
-    world.run(2)
-    assert len(second.swim.view) == 2
-    assert "this ring is cut off" in second.cut_off(world.now)
-
-
-def test_a_peer_is_cut_off_no_more_when_the_others_are_gone() -> None:
-    world = World()
-    upgraded = world.add("z", join=(former_ring(world),))
-    world.run(2)
-    for peer in [peer for peer in world.peers if peer is not upgraded]:
+    for peer in world.peers[:2]:
         world.crash(peer)
-    world.run(LASTS_S + 1)
-    assert upgraded.cut_off(world.now) == ""
-    assert CUT_OFF not in dict(upgraded.swim.me.meta)
-    assert Asker(world, Role.SUBMIT).ask(upgraded, SUBMIT) == []  # it has no engine, which would answer
+    world.add("a", join=(ours.swim.me.address,))
+    assert world.run(5, world.agreed)
+    assert Asker(world).ask(ours, AskMembers(number=1))[0].earlier_peers == ""
 
 
-def test_a_ring_takes_jobs_as_soon_as_the_last_peer_is_upgraded() -> None:
+def test_a_lone_peer_that_has_missed_an_upgrade_takes_no_jobs_and_says_why() -> None:
     world = World()
-    former_ring(world)
-    last, first = world.peers
-    world.crash(first)
-    upgraded = world.add("b", join=(last.swim.me.address,))
+    ours = beside_two(world, LATER)
+    submitter = Asker(world, Role.SUBMIT)
+    submitter.say(ours, SUBMIT)  # it waits for the seed's first answer
+    world.run(JOIN_PATIENCE_S / 2)
+    (refused,) = submitter.heard()
+    assert (refused.number, refused.kind) == (SUBMIT.number, CUT_OFF)
+    assert "runs a later release" in refused.text
+    assert submitter.ask(ours, AskMembers(number=1))[0].cut_off == refused.text
+    assert [bool(peer.cut_off(world.now)) for peer in world.peers] == [False, False, True]
+
+
+def test_a_ring_is_not_cut_off_by_one_later_peer() -> None:
+    world = World()
+    first = world.add("a")
+    world.add("b", join=(first.swim.me.address,))
+    assert world.run(10, world.agreed)
+    world.add("z", join=(first.swim.me.address,), wire=LATER)
     world.run(2)
-    assert upgraded.cut_off(world.now)
-    world.crash(last)
-    world.add("a", join=(upgraded.swim.me.address,))
-    assert world.run(5, lambda: not any(peer.cut_off(world.now) for peer in world.peers) and world.agreed())
+    assert not any(peer.cut_off(world.now) for peer in world.peers)
 
 
-def test_only_so_many_peers_of_another_version_are_remembered() -> None:
-    cut_off = CutOff(ours=3)
+def test_peers_of_another_release_are_forgotten_and_only_so_many_remembered() -> None:
+    others, alone = OtherReleases(ours=3), View.of([Member(NodeId("me"), "host:1")])
     for number in range(2 * MAX_HEARD):
-        cut_off.hear(NodeId(f"{number}"), 2, f"host:{number}", 0.0)
-    assert len(cut_off._heard) == MAX_HEARD
+        others.hear(NodeId(f"{number}"), 4, f"host:{number}", 0.0)
+    assert len(others._heard) == MAX_HEARD
+    assert (bool(others.cut_off(alone, 1.0)), others.cut_off(alone, LASTS_S)) == (True, "")
 
 
-def test_a_client_of_another_version_is_no_lost_ring() -> None:
+def test_a_client_of_an_earlier_release_gets_answers_but_its_work_is_refused() -> None:
     world = World()
     peer = world.add("a")
-    Asker(world, Role.PEER, wire=LOWER).say(peer, AskMembers(number=1))
+    client = Asker(world, Role.PEER, wire=COMMON)
+    assert isinstance(client.ask(peer, AskMembers(number=1))[0], MembersAre)
+    assert client.ask(peer, CancelJob(number=2, job="ab")) == []  # it has no engine, which would answer
+    (refused,) = client.ask(peer, SUBMIT)
+    assert (type(refused), refused.kind) == (Refused, LATER_RELEASE)
+    assert refused.text.endswith("upgrade ringreduce on this computer")
+    assert client.ask(peer, AskMembers(number=3))[0].earlier_peers == ""
+
+
+def test_a_client_of_a_later_release_is_told_in_the_common_version_to_upgrade_the_ring() -> None:
+    world = World()
+    peer = world.add("a")
+    client = Asker(world, Role.PEER, wire=LATER)
+    client.say(peer, AskMembers(number=1))
     world.run(1)
-    assert any("wrong_version" in line for line in world.logs[NodeId("a")])
+    client.wire = COMMON
+    assert "'ringreduce up'" in client.heard()[0].text
     assert peer.cut_off(world.now) == ""
+
+
+def test_the_endings_are_messages_that_would_otherwise_count_as_work() -> None:
+    assert {kind.message.__name__ for kind in KINDS if kind.role > Role.OBSERVE} > ENDINGS
+    assert (is_work(SUBMIT, WIRE), is_work(AskMembers(number=0), WIRE)) == (True, False)
 
 
 # -- the addresses of the others ------------------------------------------------------------------------

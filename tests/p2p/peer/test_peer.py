@@ -304,12 +304,9 @@ def test_another_version_is_told_both_versions_in_one_line(world: World) -> None
     asker.say(first, AskMembers(number=1))
     world.run(STEP_S)
     assert (
-        "refused a frame of another version: from : it speaks protocol version "
-        f"{PROTOCOL_VERSION + 1}, this release speaks version {PROTOCOL_VERSION}: "
-        "stop all peers, then start all of them with one release [wrong_version 1 in all]"
+        "refused a frame of another version: from : it runs a later release, with protocol version "
+        f"{PROTOCOL_VERSION + 1} and not version {PROTOCOL_VERSION} [wrong_version 1 in all]"
     ) in world.logs[NodeId("a")]
-    (answer,) = asker.end.receive(10)  # in the peer's own version: its header names it
-    assert WIRE.decode(answer.frame).message.kind == "wrong_version"
 
 
 def test_a_peer_of_another_version_says_what_it_was_told_and_stays_out(world: World) -> None:
@@ -318,7 +315,7 @@ def test_a_peer_of_another_version_says_what_it_was_told_and_stays_out(world: Wo
     world.run(5)
     assert len(first.swim.view) == 1
     assert any(
-        f"version {PROTOCOL_VERSION}, this release speaks version {PROTOCOL_VERSION + 1}" in line
+        f"version {PROTOCOL_VERSION} and not version {PROTOCOL_VERSION + 1}" in line
         for line in world.logs[NodeId("z")]
     )
 

@@ -23,7 +23,6 @@ from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
 from membership.view import Member
 from p2p.files.own_marks import OwnMarks
 from p2p.messages.keys import DISK_META, GIVEN_UP_META, NAMES_META
-from p2p.peer.cut_off import CUT_OFF
 from p2p.process import runner
 
 ROOT = Path(runner.__file__).parents[2]
@@ -36,7 +35,6 @@ SET_LATER = {
     "p2p/jobs/submitting/packages.py": [(LACKS_META,)],
     "p2p/jobs/recovery/pairs.py": [(GIVEN_UP_META,)],
     "p2p/peer/draining.py": [],
-    "p2p/peer/loop.py": [(CUT_OFF,)],
 }
 
 

@@ -40,7 +40,7 @@ def test_a_frame_of_another_cluster_is_refused_with_both_names() -> None:
 
 def test_another_version_is_refused_before_anything_else_is_looked_at() -> None:
     other = frame(Nack(number=1), cluster="theirs", wire=WireFormat(KINDS, version=7))
-    with pytest.raises(WrongVersion, match=f"version 7, this release speaks version {PROTOCOL_VERSION}"):
+    with pytest.raises(WrongVersion, match=f"version 7 and not version {PROTOCOL_VERSION}"):
         GATE.admit(other, Role.OBSERVE)
 
 

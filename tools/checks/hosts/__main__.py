@@ -11,7 +11,7 @@ from pathlib import Path
 
 from mapreduce.interfaces.cli.console import interruptible
 from tools.chaos.injectors.faults import FaultUnavailable
-from tools.checks.hosts import each, laptops, launch, lives, projects, reboot, slurm, ssh
+from tools.checks.hosts import each, laptops, launch, lives, projects, reboot, slurm, ssh, upgrade
 
 
 def main() -> int:
@@ -19,11 +19,15 @@ def main() -> int:
     parser = argparse.ArgumentParser(
         prog="python -m tools.checks.hosts", description=sys.modules["tools.checks.hosts"].__doc__
     )
-    parser.add_argument("check", choices=("ssh", "slurm", "projects", "each", "launch", "lives", "reboot"))
+    parser.add_argument(
+        "check", choices=("ssh", "slurm", "projects", "each", "launch", "lives", "reboot", "upgrade")
+    )
     parser.add_argument("--part", action="append", choices=each.PARTS, help="each: only this one")
     parser.add_argument("--laptop", action="append", choices=laptops.LAPTOPS, help="projects: only this one")
     parser.add_argument("--cache", type=Path, metavar="DIR", help="projects: keep installations there")
     parser.add_argument("--files", type=int, default=1_000, help="each: how many small files")
+    parser.add_argument("--earlier", default="", metavar="PYTHON", help="upgrade: that of the last release")
+    parser.add_argument("--fault", action="append", choices=upgrade.FAULTS, help="upgrade: only this one")
     given = parser.parse_args()
     of_projects = partial(projects.check, names=given.laptop or (), cache=given.cache)
     checks: dict[str, Callable[[Path], list[str]]] = {
@@ -33,6 +37,7 @@ def main() -> int:
         "launch": launch.check,
         "reboot": reboot.check,
         "lives": lives.check,
+        "upgrade": partial(upgrade.check, earlier=given.earlier, faults=given.fault or upgrade.FAULTS),
         "each": partial(each.check, parts=given.part or each.PARTS, files=given.files),
     }
     check = checks[given.check]

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import threading
 import time
-from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import count
 from typing import Generic
 
-from membership.features import upgrade_advice
 from p2p.client.connection import ANSWERS_PER_TURN, MAX_PEERS, Client
 from p2p.client.host_names import hear_of
 from p2p.client.lines import Heard
-from p2p.client.releases import current_members, outwait_upgrade
+from p2p.client.releases import other_release
 from p2p.errors import NoPeerReached, PeerError, WireError
 from p2p.extensions.calls.client.links import QUIET_S, PeerLinks
 from p2p.extensions.calls.peer.channel import Received, Sent
@@ -31,7 +29,7 @@ MEMBERS_EVERY_S = 1.0
 FAREWELL_S = 1.0
 
 
-class LinkConnection(Client, ABC, Generic[Sent, Received]):
+class LinkConnection(Client, Generic[Sent, Received]):
     """Moves frames between `PeerLinks` and the peers.
 
     Attributes:
@@ -53,7 +51,7 @@ class LinkConnection(Client, ABC, Generic[Sent, Received]):
         """Take the list of members that was just heard, or wait for one. Raises `NoPeerReached`."""
         lines = self.contact.lines
         heard = None if lines is None else lines.recently_heard()
-        if heard is None or upgrade_advice(heard.answer.members):
+        if heard is None or other_release(heard.answer.members):
             heard = self._ask_for_first_members()
         self._hear(heard.address)
         self._see(heard.answer, heard.address, time.monotonic())
@@ -123,8 +121,6 @@ class LinkConnection(Client, ABC, Generic[Sent, Received]):
 
     def _ask_for_first_members(self) -> Heard:
         answer = self.ask_members()
-        if outwait_upgrade(answer.members, lambda: self.ask_members().members) is not answer.members:
-            answer = self.ask_members()
         self._ask_at = time.monotonic() + MEMBERS_EVERY_S
         return Heard(answer, self._addresses[0])
 
@@ -166,17 +162,10 @@ class LinkConnection(Client, ABC, Generic[Sent, Received]):
             hear_of(answer.members)
             self.contact.members[:] = answer.members
             self.contact.learned[:] = [member.address for member in present][:MAX_PEERS]
-        self._link_members(answer, address, now)
-
-    @abstractmethod
-    def _link_members(self, answer: MembersAre, address: str, now: float) -> None:
-        """Show the links the members that understand them."""
+        self._links.see_members(answer.members, answer.me, address, now)
 
 
 class CallConnection(LinkConnection[ToPeer, ToClient]):
     """The connection of an executor."""
 
     topics = frozenset({"calls"})
-
-    def _link_members(self, answer: MembersAre, address: str, now: float) -> None:
-        self._links.see_members(current_members(answer.members), answer.me, address, now)

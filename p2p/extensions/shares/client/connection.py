@@ -10,12 +10,10 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.msgpack import Decoder
 
-from p2p.client.releases import current_members
 from p2p.extensions.calls.client.connection import LinkConnection
 from p2p.extensions.calls.client.links import PeerLinks
 from p2p.extensions.calls.peer.channel import Channel
 from p2p.messages.calls import ChannelClosed, Packet
-from p2p.messages.questions import MembersAre
 from p2p.messages.shares import MAX_MESSAGE_BYTES, FromFolder, ShareClosed, SharePacket, ToFolder
 
 __all__ = ["FolderConnection", "FolderLinks"]
@@ -39,9 +37,6 @@ class FolderConnection(LinkConnection[ToFolder, FromFolder]):
     def keep_alive(self) -> None:
         """Transmit without receiving. Each peer then stops after one window of bytes."""
         self._flush(time.monotonic())
-
-    def _link_members(self, answer: MembersAre, address: str, now: float) -> None:
-        self._links.see_members(current_members(answer.members), answer.me, address, now)
 
     def _transmit(self, address: str, frame: object) -> None:
         if isinstance(frame, Packet):

@@ -20,7 +20,6 @@ from msgspec.msgpack import Decoder
 
 from mapreduce.errors import describe_os_error
 from mapreduce.system.sharing.paths import SharedPaths, split_pattern
-from membership.features import LEVEL
 from p2p.core.context import Context
 from p2p.errors import WireError
 from p2p.extensions.calls.peer.channel import Channel
@@ -48,7 +47,6 @@ __all__ = ["ShareHost"]
 
 MAX_CHANNELS = 64  # each has a thread, and one of the user's 128 instances of inotify
 MAX_REASON_CHARS = 1_000
-OUTDATED = "the peer runs a later release: upgrade ringreduce on the client"
 
 
 @dataclass(slots=True, eq=False)
@@ -57,7 +55,6 @@ class _Client:
     connection: Connection
     share: str = ""
     key: Key | None = None
-    is_outdated: bool = False
 
 
 @dataclass(eq=False, repr=False)
@@ -145,15 +142,10 @@ class ShareHost:
     def _obey(self, client: _Client, message: s.ToFolder) -> None:
         folder = self._work.folders.get(client.share)
         match message:
-            case s.OpenFolder() if message.level < LEVEL:
-                client.is_outdated = True  # if its channel were closed, it would open others for ever
             case s.OpenFolder() if folder is None and message.share:
                 self._open(client, message)
             case s.AskRoom():
                 client.channel.send(s.Room(self._room_for(folder)))
-            case _ if client.is_outdated:
-                if isinstance(message, s.Generation):
-                    client.channel.send(s.UpdateFailed(message.number, OUTDATED))
             case s.MakeBlob() | s.AskLook() if folder is not None:
                 folder.take_request(message)
             case s.Entries() if folder is not None:

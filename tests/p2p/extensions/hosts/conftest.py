@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from p2p.extensions.hosts import fleet, leaving, ring
+from p2p.extensions.hosts import fleet, leaving, ring, upgrading
 from p2p.transport import saved_ring, tunnel
 from p2p.transport.saved_ring import SavedHost
 from tests.p2p.extensions.hosts.world import World
@@ -40,7 +40,7 @@ def world(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> World:
     monkeypatch.setattr(saved_ring, "_defaults", {})
     monkeypatch.setattr(ring, "Packages", lambda *_: packages)
     monkeypatch.setattr(ring.LockedRing, "_views", views)
-    monkeypatch.setattr(ring.LockedRing, "_has_too_old_peers", lambda _: world.is_too_old)
+    monkeypatch.setattr(upgrading, "JobClient", world.client)
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
     for name in ("KEYS", "PEER", "TOKEN", "CLUSTER", "VIA"):
         monkeypatch.delenv(f"RINGREDUCE_{name}", raising=False)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from membership import features
-from membership.features import RELEASE
+from membership.features import LEVEL, RELEASE
 from p2p.cli.jobs.submit import submit
 from p2p.cli.ring import members
 from p2p.client.swarm import Swarm
@@ -130,7 +130,7 @@ def test_a_host_with_a_closed_data_port_gets_no_peer(world: World) -> None:
     assert (result.exit_code, sorted(world.running)) == (1, ["m1", "m3"])
 
 
-def test_an_upgrade_stops_one_peer_at_a_time_and_ends_at_the_first_failure(world: World) -> None:
+def test_new_packages_restart_one_peer_at_a_time_up_to_the_first_failure(world: World) -> None:
     world.run("up", "m1", "m2", "m3")
     world.digest, world.failing = "second", {("m2", "start")}
     assert world.run("up").exit_code == 1
@@ -154,15 +154,7 @@ def test_a_host_says_which_release_its_stopped_peer_ran(tmp_path: Path) -> None:
     shutil.copy(features.__file__, package)
     (tmp_path / "started.json").write_text('{"digest": "abc"}')
     facts = Agent(io.BytesIO(), tmp_path).open(directory=str(tmp_path), parent="", cluster="", ring="")
-    assert facts["release"] == RELEASE
-
-
-def test_peers_before_the_previous_release_all_stop_before_any_starts(world: World) -> None:
-    world.run("up", "m1", "m2")
-    world.digest, world.is_too_old = "second", True
-    assert world.run("up").exit_code == 0
-    assert [step.split()[0] for step in world.steps[2:]] == ["stop", "stop", "start", "start"]
-    assert {started["digest"] for started in world.running.values()} == {"second"}
+    assert (facts["release"], facts["level"]) == (RELEASE, LEVEL)
 
 
 def test_a_mistyped_option_leaves_the_peer_running_as_before_and_is_not_remembered(

@@ -10,6 +10,7 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
+from membership.features import LEVEL
 from membership.view import Member, NodeId, Status
 from p2p.cli import cli
 from p2p.extensions.hosts.login import HostFailed, NoPython
@@ -33,7 +34,7 @@ class World:
     files: dict[str, set[str]] = field(default_factory=dict)  # with their holders
     jobs: list[Any] = field(default_factory=list)
     is_full: bool = False
-    is_too_old: bool = False
+    levels: dict[str, int] = field(default_factory=dict)  # by digest, where they differ from ours
     releases: dict[str, str] = field(default_factory=dict)
     free_bytes: dict[str, int] = field(default_factory=dict)
     remedies: dict[str, str] = field(default_factory=dict)  # of the hosts that forbid mounts
@@ -67,6 +68,8 @@ class World:
                 }
                 facts["directory"] = given["directory"] or given["parent"] or "/d"
                 facts["last_start"] = self.last_start.get(host, {})
+                digest = facts["last_start"].get("digest")
+                facts["level"] = self.levels.get(digest, LEVEL) if digest else None
                 return facts | {"started": self.running.get(host)}
             case "free_bytes":
                 return self.free_bytes.get(host, 50 << 30)
