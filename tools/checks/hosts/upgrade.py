@@ -92,7 +92,7 @@ def story(laptop: Laptop, fault: str) -> list[str]:
     old, new, cli = laptop.old, laptop.new, laptop.cli
     for name, text in FILES.items():
         (laptop.disk / name).write_text(text)
-    cli(old, "up", *laptop.hosts, "--slots=1", "--with=pyarrow", *laptop.up_options)
+    cli(old, "up", *laptop.hosts, "--slots=1", "--with=pyarrow", "--with=numpy", *laptop.up_options)
     cli(old, "put", "in.txt", "in.txt")
     stored = laptop.run(old, "stored.py", "write").stdout
     unfetched = cli(old, "submit", "wordcount", "ring:in.txt", "--detach").stdout.strip()
