@@ -22,7 +22,8 @@ the others would restore the missing copies. A lost message or a crash only keep
 A peer checks its results when it returns (`p2p.jobs.results.result_replicator`). A repeated release is only a
 late message, so it is safe too. That a peer has forgotten a job would prove less: its clock may be wrong.
 Nothing is repeated for a result that expires later than the released one: it has a newer lease, or belongs to
-another job with the same id. A peer remembers its last `MAX_GONE` releases until it restarts.
+another job with the same id. A peer remembers its last `MAX_GONE` releases until it restarts. A result with
+kept steps is not released after its fetch, so the news of that fetch is repeated instead.
 """
 
 from __future__ import annotations
@@ -33,11 +34,13 @@ from functools import partial
 from math import inf
 
 from mapreduce.engines.protocol.stages import StageGraph
+from mapreduce.packing.specs.spec import MAX_TTL_S
 from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.table import MAX_GONE, JobTable
+from p2p.jobs.results.leases import LEASE_STAGE
 from p2p.jobs.results.lifetimes import JobLifetimes
 from p2p.jobs.results.result_outputs import ResultOutputs
 from p2p.jobs.results.result_records import ResultRecords
@@ -69,7 +72,11 @@ class JobReleases(JobPart):
         self._applied = Recent[str, tuple[Released, float]](MAX_GONE)  # with the former expiry, in ring time
         waived = filter(self._lifetimes.leases.is_waived, self._store.jobs)
         for job in sorted(waived, key=self._store.last_use_s):
-            self._store.spares.add(job, partial(self._drop, job))
+            self.offer(job)
+
+    def offer(self, job: str) -> None:
+        """Let the store drop a result when it needs the room."""
+        self._store.spares.add(job, partial(self._drop, job))
 
     def announce(
         self,
@@ -84,12 +91,17 @@ class JobReleases(JobPart):
         message = Released(
             job=job, is_spare=is_spare, is_forced=is_forced, gives_up_output=gives_up_output, stays=stays
         )
+        self._tell_all(message)
+
+    def _tell_all(self, message: Released) -> None:
         for node in sorted(self._context.member_ids()):
             self._context.send(node, message)
 
     def hear(self, message: Released, now: float) -> None:
         """Apply a release."""
         job = message.job
+        if message.ended_at_s and self._is_another_job(job, message.ended_at_s):
+            return
         plan = self._table.plan(job)
         for listener in self.listeners:
             listener(message, now)
@@ -100,11 +112,20 @@ class JobReleases(JobPart):
         if message.is_spare:
             if max(self._store.job_bytes(job), self._store.output_bytes(job)) >= REMEMBERED_BYTES:
                 self._lifetimes.leases.waive(job)
-            self._store.spares.add(job, partial(self._drop, job))
+            self.offer(job)
         elif message.gives_up_output or not self._outputs.is_unwritten(job):
             self.forget_job(job)
             self._remember(message)
             self._lifetimes.release(job, now)
+
+    def _is_another_job(self, job: str, ended_at_s: float) -> bool:
+        """A peer that was absent may speak of an earlier job with the same id."""
+        row = self._records.row(job)
+        return not self._lifetimes.is_over(job) if row is None else row.ended_at_s != ended_at_s
+
+    def _ended_at_s(self, job: str) -> float:
+        row = self._records.row(job)
+        return 0.0 if row is None else row.ended_at_s
 
     def _remember(self, message: Released) -> None:
         end = self._lifetimes.own_end(message.job)
@@ -113,6 +134,9 @@ class JobReleases(JobPart):
 
     def repeat(self, ask: AskResultCopies, sender: NodeId, now: float) -> None:
         """Send a release again to a peer that still maintains the result."""
+        if ask.left_s > 2 * MAX_TTL_S and self._lifetimes.is_left_to_kept_steps(ask.job):
+            fetch = Released(job=ask.job, is_spare=True, stays=True, ended_at_s=self._ended_at_s(ask.job))
+            self._context.send(sender, fetch)
         if ask.job not in self._applied:
             return
         message, end_s = self._applied[ask.job]
@@ -122,7 +146,7 @@ class JobReleases(JobPart):
     def _drop(self, job: str) -> None:
         if self._outputs.is_unwritten(job):
             return
-        has_parts = any(stage != SPEC_STAGE for stage, _ in self._store.held(job))
+        has_parts = any(stage not in (SPEC_STAGE, LEASE_STAGE) for stage, _ in self._store.held(job))
         if not has_parts and not self._records.stored_number(job):
             return  # a peer that is always full must not cost the ring every result
         if self._lifetimes.is_over(job):
@@ -132,7 +156,8 @@ class JobReleases(JobPart):
     def tick(self, _now: float) -> None:
         """Announce the results that the store has dropped."""
         for _ in range(min(MAX_ANNOUNCED, len(self._dropped))):
-            self.announce(self._dropped.pop())
+            job = self._dropped.pop()
+            self._tell_all(Released(job=job, ended_at_s=self._ended_at_s(job)))
 
     def next_deadline(self) -> float:
         """See `JobPart.next_deadline`."""

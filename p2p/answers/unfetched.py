@@ -1,56 +1,65 @@
-"""Ends the long stay of a result that waits for its reader (`JobPlan.awaits_reader`).
+"""Ends the stay of a result that waits for its reader (`p2p.jobs.results.waiting`).
 
 Theory
 ------
-Such a result expires only after `MAX_TTL_S`. Every peer with its record may release it earlier, for all peers
-(`p2p.answers.releases`). Below, *its hour* is the plan's `ttl_s`.
+Such a result may be the only copy of a night's work, so it never expires and never yields. An *inner* result,
+which a script reads itself, waits for at most `MAX_TTL_S`. Every peer with a result's record may release it,
+for all peers (`p2p.answers.releases`).
 
-===============  ===========================================  ==============================================
-state            event                                        action, next state
-===============  ===========================================  ==============================================
-fresh            its hour is over, and no output is due       offer it to the store: overdue
-overdue          the store needs room, and has nothing else   delete our parts; release it as evicted
-fresh, overdue   a client fetches it, or its output is there  delivered
-delivered        another hour has passed                      release it
-delivered        this peer restarts                           fresh, unless the output or a lease says more
-===============  ===========================================  ==============================================
+=========  ===========================================  ======================================================
+state      event                                        action, next state
+=========  ===========================================  ======================================================
+waiting    a client fetches it, or its output is there  mark it on the disk, unless it is inner: fetched
+waiting    an hour has passed, and it is inner          offer it to the store as a spare
+any        `MAX_TTL_S` has passed                       remove its variables and inputs
+waiting    a review, and it has parts of other jobs     ask all peers to keep those jobs (`KeepParts`)
+fetched    an hour and its time to live have passed     release it; with kept steps, it expires as they do
+fetched    this peer restarts                           fetched, if it is marked; otherwise waiting
+=========  ===========================================  ======================================================
 
-*Safety.* Only a delivery or a lack of room shortens the stay, so a lost message or a crash merely keeps a
-result for longer. A peer that would gain nothing evicts nothing, or one that is always full would cost the
-ring every result. Nothing becomes overdue while ring time is unsure.
+*Safety.* Only a fetch shortens the stay, so a lost message or a crash merely keeps a result for longer. A
+release names the time at which the job ended, so it spares a later job with the same id. No review runs while
+ring time is unsure.
 
 Pure, except for calls of the store.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import heapq
+from collections.abc import Iterator
 from dataclasses import dataclass
-from functools import partial
 from math import inf
+from operator import itemgetter
 from typing import Final
 
 from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.stages import StageGraph
+from mapreduce.packing.specs.spec import MAX_TTL_S, JobPlan
+from mapreduce.plan import DEFAULT_TTL_S
+from p2p.answers.releases import JobReleases
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.table import JobTable
 from p2p.jobs.results.lifetimes import JobLifetimes
+from p2p.jobs.results.old_specs import strip_spec
 from p2p.jobs.results.result_outputs import ResultOutputs
 from p2p.jobs.results.result_records import ResultRecords
-from p2p.messages.results import Released
-from p2p.storage.segments import SPEC_STAGE
+from p2p.jobs.results.waiting import is_inner, stays_until_fetched
+from p2p.messages.results import KeepParts, Released
 from p2p.storage.store import Store
 
 __all__ = ["UnfetchedResults"]
 
 REVIEW_EVERY_S: Final = 30.0
 MAX_ANNOUNCED: Final = 64  # in one tick
-LARGE_SPEC_BYTES: Final = 1 << 20
+MAX_STRIPPED: Final = 16  # in one review, as each waits for the disk
+MAX_LISTED: Final = 16
 
 
 @dataclass(eq=False, repr=False)
 class UnfetchedResults(JobPart):
-    """The results on one peer that wait for their readers. `note_eviction` writes to the history."""
+    """The results on one peer that wait for their readers."""
 
     _context: Context
     _store: Store
@@ -58,22 +67,40 @@ class UnfetchedResults(JobPart):
     _lifetimes: JobLifetimes
     _table: JobTable
     _outputs: ResultOutputs
-    _note_eviction: Callable[[str], None]
+    _releases: JobReleases
 
     def __post_init__(self) -> None:
-        self._delivered_at: dict[str, float] = {}
-        self._to_announce: dict[str, Released] = {}
+        self._fetched_at: dict[str, float] = {}
+        self._stripped: set[str] = set()
+        self._to_announce: dict[str, Released | KeepParts] = {}
         self._review_at = -inf
 
     def on_released(self, message: Released, now: float) -> None:
-        """Note a delivery or an eviction."""
-        if message.is_evicted:
-            self._note_eviction(message.job)
-        elif message.is_spare and self._table.plan(message.job) is not None:
-            self._delivered_at[message.job] = now
+        """Note a fetch."""
+        if message.is_spare and (plan := self._table.plan(message.job)) is not None:
+            self._note_fetch(message.job, plan, now)
+
+    def is_fetched(self, job: str) -> bool:
+        """Whether this peer knows that a job's result has reached a client or its ring output."""
+        leases = self._lifetimes.leases
+        is_noted = job in self._fetched_at or leases.is_fetched(job) or leases.is_waived(job)
+        return is_noted or self._outputs.was_published(job)
+
+    def jobs(self) -> list[str]:
+        """Return the jobs whose results here may be unfetched. Nobody reports a fetch of one with `--ttl`."""
+        return [job for job, plan, _ in self._results() if _is_users(plan) and not self.is_fetched(job)]
+
+    def largest(self) -> tuple[tuple[str, int, str], ...]:
+        """Return the id, the bytes here and the name of the largest results that only a user can free."""
+        rows = (
+            (job, self._store.job_bytes(job), plan.name)
+            for job, plan, _ in self._results()
+            if stays_until_fetched(plan) and not self.is_fetched(job)
+        )
+        return tuple(heapq.nlargest(MAX_LISTED, rows, key=itemgetter(1)))
 
     def tick(self, now: float) -> None:
-        """Review the results if that is due, and announce the releases."""
+        """Review the results if that is due, and send what the review has found."""
         if now >= self._review_at and self._context.clock.is_sure:
             self._review_at = now + REVIEW_EVERY_S
             self._review(now)
@@ -88,30 +115,57 @@ class UnfetchedResults(JobPart):
 
     def forget_job(self, job: str) -> None:
         """See `JobPart.forget_job`."""
-        self._delivered_at.pop(job, None)
-        self._store.spares.last_resorts.pop(job, None)
+        self._fetched_at.pop(job, None)
+        self._stripped.discard(job)
 
-    def _review(self, now: float) -> None:
-        overdue = []
+    def _results(self) -> Iterator[tuple[str, JobPlan, float]]:
+        """Yield the id, the plan and the end, in ring time, of each job that has a result."""
         for job in sorted(self._store.jobs):
             row = self._records.row(job)
-            if row is None or row.state is not JobStatus.COMMITTED:
-                continue
-            plan = self._table.plan(job)
-            if plan is None or not plan.awaits_reader or self._outputs.is_pending(job, now):
-                continue
-            if self._outputs.was_published(job) or self._lifetimes.leases.is_waived(job):
-                self._delivered_at.setdefault(job, now)
-            if now >= self._delivered_at.get(job, inf) + plan.ttl_s:
-                self._to_announce[job] = Released(job=job, gives_up_output=True)
-            elif self._context.clock.at(now) >= row.ended_at_s + plan.ttl_s:
-                overdue.append((row.ended_at_s, job))
-        self._store.spares.last_resorts = {job: partial(self._evict, job) for _, job in sorted(overdue)}
+            if row is not None and row.state is JobStatus.COMMITTED and (plan := self._table.plan(job)):
+                yield job, plan, row.ended_at_s
 
-    def _evict(self, job: str) -> None:
-        has_parts = any(stage != SPEC_STAGE for stage, _ in self._store.held(job))
-        if not has_parts and self._store.job_bytes(job) < LARGE_SPEC_BYTES:
+    def _note_fetch(self, job: str, plan: JobPlan, now: float) -> None:
+        self._fetched_at[job] = now
+        if stays_until_fetched(plan):
+            self._lifetimes.note_fetch(job, _hour_s(plan), now)
+
+    def _review(self, now: float) -> None:
+        old = []
+        for job, plan, ended_at_s in self._results():
+            age_s = self._context.clock.at(now) - ended_at_s
+            if age_s >= MAX_TTL_S and job not in self._stripped:
+                old.append(job)
+            if not (plan.awaits_reader or stays_until_fetched(plan)):
+                continue
+            if self.is_fetched(job):
+                self._review_fetched(job, plan, ended_at_s, now)
+            elif not is_inner(plan):
+                self._keep_reused_parts(job, plan)
+            elif age_s >= plan.ttl_s and job not in self._store.spares:
+                self._releases.offer(job)
+        self._stripped.update(job for job in old[:MAX_STRIPPED] if strip_spec(self._store, job))
+
+    def _review_fetched(self, job: str, plan: JobPlan, ended_at_s: float, now: float) -> None:
+        if job not in self._fetched_at:
+            self._note_fetch(job, plan, now)
+        if StageGraph(plan).kept_stages:
+            self._lifetimes.leave_to_kept_steps(job)
             return
-        self._store.drop_job(job, {SPEC_STAGE})
-        is_unfetched = job not in self._delivered_at
-        self._to_announce[job] = Released(job=job, gives_up_output=True, is_evicted=is_unfetched)
+        has_lived = self._context.clock.at(now) >= ended_at_s + plan.ttl_s
+        is_due = has_lived and now >= self._fetched_at[job] + _hour_s(plan)
+        if is_due and not self._outputs.is_pending(job, now):
+            self._to_announce[job] = Released(job=job, gives_up_output=True, ended_at_s=ended_at_s)
+
+    def _keep_reused_parts(self, job: str, plan: JobPlan) -> None:
+        if others := {part.job for part in plan.steps[-1].reused}:
+            self._to_announce[job] = KeepParts(jobs=tuple(sorted(others)))
+
+
+def _is_users(plan: JobPlan) -> bool:
+    return not is_inner(plan) and not plan.is_carrier
+
+
+def _hour_s(plan: JobPlan) -> float:
+    """Return how long a result stays after a fetch."""
+    return min(plan.ttl_s, DEFAULT_TTL_S)

@@ -184,7 +184,7 @@ class FileClient(FileReader, BlockSender):
         except NoRoom as error:
             for row in leases:  # or a repeat would meet an even fuller ring
                 self._abandon(row.file)
-            raise RingFull(f"{error}; {SPACE_HINT}") from None
+            raise self._full(str(error)) from None
         return [cut.entry("", replicas) for cut in cuts]
 
     def put_packed(
@@ -417,13 +417,18 @@ class FileClient(FileReader, BlockSender):
                 return lacking
             time.sleep(LACKING_PAUSE_S)  # the peer may not have heard yet of the last blocks
 
+    def _full(self, problem: str) -> RingFull:
+        from p2p.client.full_ring import with_unfetched
+
+        return RingFull(with_unfetched(f"{problem}; {SPACE_HINT}", self))
+
     def _targets(self, file: str, blocks: int, replicas: int) -> list[tuple[str, ...]]:
         lists: list[tuple[str, ...]] = []
         while len(lists) < blocks:
             question = f.AskTargets(number=0, file=file, blocks=blocks, replicas=replicas, first=len(lists))
             answer = self.ask(question, f.TargetsAre)
             if not answer.rows or not all(one.addresses for one in answer.rows):
-                raise RingFull(f"no peer has room: every disk is nearly full; {SPACE_HINT}")
+                raise self._full("no peer has room: every disk is nearly full")
             lists += [one.addresses for one in answer.rows]
         return lists
 
@@ -440,7 +445,7 @@ class FileClient(FileReader, BlockSender):
                 coming, self._targets(file, blocks, copies), blocks, copies, further_targets
             )
         except NoRoom as error:
-            raise RingFull(f"{error}; {SPACE_HINT}") from None
+            raise self._full(str(error)) from None
 
 
 def _cut(source: BinaryIO, name: str, nearby: Nearby | None, block_bytes: int | None = None) -> FileBlocks:

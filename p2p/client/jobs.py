@@ -15,10 +15,10 @@ from functools import cached_property
 from math import inf
 from typing import TYPE_CHECKING, Any
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from mapreduce.engines.protocol.outcome import NOBODY, EventRecord, JobStatus
-from mapreduce.errors import JobError, error_named
+from mapreduce.errors import Cause, JobError, error_named
 from mapreduce.packing.specs.spec import RingOutput, TaskFolder
 from mapreduce.records.columns.layouts import without_layouts
 from mapreduce.reports.report.job_report import job_report
@@ -331,7 +331,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         view = self.wait(timeout_s)
         differences.tell(view.notices, view.born_at_s)
         if view.state is not JobStatus.COMMITTED:
-            raise _failure_of(view)
+            raise _failure_of(self._with_remedy(view))
         return SwarmResult(self, view)
 
     def cancel(self) -> q.JobView | None:
@@ -402,13 +402,22 @@ class JobHandle(AbstractContextManager["JobHandle"]):
             }
         return {**report, "inputs_left_out": self._left_out} if self._left_out else report
 
+    def _with_remedy(self, view: q.JobView) -> q.JobView:
+        """If the job has failed for lack of room, add which results take it."""
+        if view.failure is None or view.failure.cause is not Cause.NO_ROOM:
+            return view
+        from p2p.client.full_ring import with_unfetched
+
+        message = with_unfetched(view.failure.message, self.client)
+        return replace(view, failure=replace(view.failure, message=message))
+
     def _take(self, view: q.JobView) -> None:
         before, self._view = self._view, view
         if not view.state.is_final:
             return
         if view.shown_state in FAILURES and (before is None or not before.state.is_final):
             with suppress(PeerError):  # then it stays listed
-                self.client.release(view.job, is_spare=True, stays=True)
+                self.client.release(view.job, stays=True)  # a failed script's result is not fetched yet
         if self._began_at is not None and self._took_s is None:
             self._took_s = time.monotonic() - self._began_at
             differences.tell(view.notices, time.time() - self._took_s)

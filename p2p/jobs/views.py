@@ -22,6 +22,7 @@ from mapreduce.reports.traces.live import task_shares, unpack_live
 from mapreduce.tasks.noticing.notices import urgent
 from membership.view import NodeId
 from p2p.files.job_inputs import reused_jobs
+from p2p.jobs.results.waiting import stays_until_fetched
 from p2p.messages.jobs import (
     ROWS_AT_A_TIME,
     JobRow,
@@ -127,7 +128,7 @@ def view_of(
         reused_tasks=reuse.tally.get(TASKS, 0) if reuse is not None and reuse.has_names else -1,
         uses_locks=bool(record.lock_members),
         may_yield=plan is not None and plan.may_yield,
-        awaits_reader=plan is not None and plan.awaits_reader,
+        awaits_reader=plan is not None and (plan.awaits_reader or stays_until_fetched(plan)),
         reused_jobs=tuple(sorted(reused_jobs(plan))) if plan is not None else (),
         task_folder=plan.task_folder if plan is not None else None,
         replicas=plan.replicas if plan is not None else 0,

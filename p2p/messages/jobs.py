@@ -500,10 +500,15 @@ class AskLargest(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class LargestAre(Struct, frozen=True, kw_only=True, array_like=True):
-    """The jobs that take the most space on a peer, each with its bytes there."""
+    """The jobs that take the most space on a peer, each with its bytes there.
+
+    Attributes:
+        unfetched: These are the largest results that wait for their readers, each with its name too.
+    """
 
     number: UInt
     jobs: Many[tuple[Hex, UInt]]
+    unfetched: Many[tuple[Hex, UInt, Text]] = ()
 
 
 class ReleaseBlocks(Struct, frozen=True, kw_only=True, array_like=True):

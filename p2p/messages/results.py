@@ -6,6 +6,7 @@ CopyPart         it asks a holder to send a part to another peer; `CopyOutcome` 
 KeepRecord       it asks a peer to fetch the job's spec and final record; `CopyOutcome` answers
 CheckResult      asks for a check: a holder tells all that it has lost parts, or is told of surplus ones
 TimeIsOver       a former record keeper replies to a message about a job that has expired
+KeepParts        a peer tells all peers that an unfetched result has parts of these other jobs
 Released         a peer tells all peers that a job is released
 ===============  ===========================================================================================
 """
@@ -27,6 +28,7 @@ __all__ = [
     "CheckResult",
     "CopyOutcome",
     "CopyPart",
+    "KeepParts",
     "KeepRecord",
     "Released",
     "ResultCopiesAre",
@@ -117,10 +119,19 @@ class TimeIsOver(Struct, frozen=True, kw_only=True, array_like=True):
     job: JobId
 
 
+class KeepParts(Struct, frozen=True, kw_only=True, array_like=True):
+    """An unfetched result has parts of these jobs' kept steps; see `p2p.answers.unfetched`."""
+
+    jobs: Annotated[tuple[JobId, ...], Meta(max_length=MAX_TASKS)]
+
+
 class Released(Struct, frozen=True, kw_only=True, array_like=True):
     """The job's only reader needs nothing more of it; see `p2p.answers.releases`.
 
-    With `is_evicted`, a peer has deleted the unfetched result for lack of room. `CancelJob` has the rest.
+    `CancelJob` describes the flags. Only earlier releases set `is_evicted`, and nothing reads it.
+
+    Attributes:
+        ended_at_s: Unless it is 0, only the job that has ended at this ring time is meant.
     """
 
     job: JobId
@@ -129,6 +140,7 @@ class Released(Struct, frozen=True, kw_only=True, array_like=True):
     gives_up_output: bool = False
     stays: bool = False
     is_evicted: bool = False
+    ended_at_s: Finite = 0.0
 
 
 RESULT_KINDS = among_peers(
@@ -139,5 +151,6 @@ RESULT_KINDS = among_peers(
     (154, CheckResult),
     (155, TimeIsOver),
     (190, KeepRecord),
+    (218, KeepParts),
     (230, Released),
 )

@@ -264,7 +264,8 @@ class PeerEngine:
             case ListOwnFiles():
                 answer(connection, parts.listings.answer(request, client, now))
             case q.AskLargest():
-                answer(connection, q.LargestAre(number=request.number, jobs=largest_jobs(parts.store)))
+                jobs, unfetched = largest_jobs(parts.store), parts.unfetched.largest()
+                answer(connection, q.LargestAre(number=request.number, jobs=jobs, unfetched=unfetched))
             case q.AskLogs():
                 answer(connection, parts.runner.logs.answer(request, parts.context.me))
             case _:
@@ -579,8 +580,7 @@ class PeerEngine:
         parts = self.parts
         self._compare_clocks(now)
         store = parts.store
-        unfetched_bytes = sum(map(store.job_bytes, store.spares.last_resorts))
-        free_bytes = store.room_bytes() + store.spare_bytes() + unfetched_bytes
+        free_bytes = store.room_bytes() + store.spare_bytes()
         parts.worker.on_free_bytes(free_bytes, parts.job_room.held_bytes)
         parts.leading.heal(now)
         for keep in (parts.admission.heal, parts.locks.heal, parts.lifetimes.tick):

@@ -7,7 +7,7 @@ passed on (`p2p.peer.forwarding`), 20–39 questions about the ring (`p2p.messag
 restarts of jobs (`p2p.messages.restarts`, `p2p.jobs.recovery.restart_votes`), 60–89 leaders and workers
 (`p2p.messages.leader_worker`), 90–105, 58 and 59 questions about jobs (`p2p.messages.jobs`), 106–119 and
 131–149 about files (`p2p.messages.files`), 120–130 what peers ask each other about jobs
-(`p2p.messages.inquiries`), 150–155 and 190 the copies of results (`p2p.messages.results`), 160–169 traces
+(`p2p.messages.inquiries`), 150–155, 190 and 218 results (`p2p.messages.results`), 160–169 traces
 and logs (`p2p.messages.traces`), 210 and 211 a machine's own files (`p2p.messages.own_files`), 220 and 221
 kept steps (`p2p.messages.kept`), 240–242 direct calls (`p2p.messages.calls`), 248 and 249 shared folders
 (`p2p.messages.shares`), 250 and 251 blocks of read-only files (`p2p.messages.relay`), 232 and 233 caches

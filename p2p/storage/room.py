@@ -41,8 +41,6 @@ RESERVES_OF_SMALL: Final = 1 / 4
 RESERVES_OF_RECORDS: Final = 1 / 8
 # A store counts as full a little before its reserve, since refused segments never take it there.
 RESERVES_OF_FULL: Final = 1 + 1 / 32
-# Unfetched results go only if that leaves room to work in. Every disk that fills up is first short by little.
-RESERVES_OF_USABLE: Final = 1 + 1 / 4
 
 
 class StoreFull(Exception):
@@ -75,34 +73,20 @@ class Room:
 
     def make(self, more_bytes: int, *, written_bytes: int) -> None:
         """Drop spares until a segment fits, of which `written_bytes` are not on the disk yet."""
-        if self._drop_spares(more_bytes, written_bytes, or_last_resort=False):
-            return
-        lacking_bytes = max(
-            more_bytes - self._disk.quota_room_bytes(self._promised_bytes(), RESERVES_OF_FULL),
-            written_bytes - self._unpromised_disk_bytes(RESERVES_OF_USABLE),
-        )
-        if sum(map(self._store.job_bytes, self._store.spares.last_resorts)) >= lacking_bytes:
-            self._drop_spares(more_bytes, written_bytes, or_last_resort=True)
-
-    def _drop_spares(self, more_bytes: int, written_bytes: int, *, or_last_resort: bool) -> bool:
-        """Return whether there is room now."""
-        fits_quota = True
         while self._disk.quota_room_bytes(self._promised_bytes(), RESERVES_OF_FULL) < more_bytes:
             if self._store.runs.is_busy:
                 self._store.runs.step()
                 continue
             # The quota counts only segments.
-            if not self._store.spares.drop_oldest(only_segments=True, or_last_resort=or_last_resort):
-                fits_quota = False
+            if not self._store.spares.drop_oldest(only_segments=True):
                 break
         while self._unpromised_disk_bytes(RESERVES_OF_FULL) < written_bytes:
             is_freeing = self._store.needs_sweeping or self._store.removals.pending
-            if not is_freeing and not self._store.spares.drop_oldest(or_last_resort=or_last_resort):
-                return False
+            if not is_freeing and not self._store.spares.drop_oldest():
+                return
             while self._store.needs_sweeping:  # only removed files count as free space
                 self._store.sweep()
             self._store.removals.wait()
-        return fits_quota
 
     def check(self, header: Header, *, own: bool, written_bytes: int) -> None:
         """Apply the module's table to a segment, of which `written_bytes` are not on the disk yet.

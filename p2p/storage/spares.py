@@ -5,7 +5,7 @@ Each such item is called a *spare*. Its owner adds it to the list, with a functi
 =================================  ==========================================  ===========
 spare                              owner                                       is a cache
 =================================  ==========================================  ===========
-a delivered result                 `p2p.answers.releases`                      no
+a fetched or inner result          `p2p.answers.releases`                      no
 installed packages                 `p2p.jobs.submitting.code_cache`            no
 the own files of earlier jobs      `p2p.jobs.submitting.code_cache`            yes
 uploaded inputs and shared files   `p2p.files.blobs.cache`                     yes
@@ -18,10 +18,6 @@ The oldest spare goes when the store is short of room. The oldest cached one als
 together exceed their budget. Data in use is not listed, so neither rule touches it.
 
 When no spare is left, the input that jobs have mapped goes, block by block (`p2p.files.blobs.mapped_blocks`).
-
-When room is still short, the *last resorts* go: results that nobody has fetched
-(`p2p.answers.unfetched`). They do not count as spare, so no repair plans on their room. They stay if
-all of them together would not make enough room, as on a disk that another program has filled.
 
 The list is not stored: after a restart each owner adds its spares again.
 
@@ -49,15 +45,12 @@ class Spares:
     Attributes:
         budget_bytes: All caches together may use this much.
         outside_bytes: This much of the listed data is not stored in segments.
-        last_resorts: It maps each job with an unfetched result that may go to a function that deletes it. The
-            oldest job is first.
         drop_mapped_input: It deletes a block, or returns False.
     """
 
     def __init__(self, budget_bytes: int) -> None:
         self.budget_bytes = budget_bytes
         self.outside_bytes = 0
-        self.last_resorts: dict[str, Callable[[], None]] = {}
         self.drop_mapped_input: Callable[[], bool] = lambda: False
         self._cached_bytes = 0
         self._spares: OrderedDict[Hashable, _Spare] = OrderedDict()
@@ -103,18 +96,12 @@ class Spares:
         while self._cached_bytes > self.budget_bytes:
             self._drop(next(key for key, spare in self._spares.items() if spare.cached_bytes))
 
-    def drop_oldest(self, *, only_segments: bool = False, or_last_resort: bool = False) -> bool:
+    def drop_oldest(self, *, only_segments: bool = False) -> bool:
         """Delete the oldest spare; return False if there is none."""
         key = next((key for key in self._spares if isinstance(key, str) or not only_segments), None)
-        if key is not None:
-            self._drop(key)
-        elif self.drop_mapped_input():
-            return True
-        elif or_last_resort and self.last_resorts:
-            drop = self.last_resorts.pop(next(iter(self.last_resorts)))
-            drop()
-        else:
-            return False
+        if key is None:
+            return self.drop_mapped_input()
+        self._drop(key)
         return True
 
     def _drop(self, key: Hashable) -> None:

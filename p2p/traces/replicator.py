@@ -237,19 +237,9 @@ class TraceReplicator(JobPart):
             if record is not None:
                 self._finish(job, record)
 
-    def note_eviction(self, job: str) -> None:
-        """Record in the history that a job's unfetched result was deleted for lack of room."""
-        if (copy := self._find(job)) is not None and copy.has_ended:
-            copy.amend(is_evicted=True)
-            self.history.save(copy)
-
     def on_released(self, message: Released, now: float) -> None:
         """A client has seen a job's end, or has removed the job."""
-        if (
-            not message.is_evicted
-            and self.history.note_seen(message.job, now)
-            and (copy := self._find(message.job))
-        ):
+        if self.history.note_seen(message.job, now) and (copy := self._find(message.job)):
             self.history.save(copy)
 
     def forget_job(self, job: str) -> None:

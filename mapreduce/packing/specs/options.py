@@ -201,8 +201,8 @@ class SubmitOptions(JobOptions, total=False):
         "number", "--priority", "Raising it by one doubles the job's share of the slots.",
         0, least=-10, most=10)]
     ttl_s: Annotated[float | None, Option(
-        "seconds", "--ttl", "For how many seconds the ring keeps the result.  [default: 30 days, or an "
-        "hour once it is fetched or with a chosen id; less if the ring needs the room]", None,
+        "seconds", "--ttl", "For how many seconds the ring keeps the result.  [default: until it is "
+        "fetched, and then an hour unless the ring needs the room]", None,
         least=1, most=30 * 24 * 3600)]
     url_only: Annotated[bool, Option(
         "flag", "--url-only", "Keep no copy of an output at a URL on the peers, so that it need not fit "

@@ -36,7 +36,7 @@ from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import forget_digests
 from p2p.blocks import AFTER_BYTES, NoRoom, RingPath, block_count
 from p2p.client.blobs.planning import Blob
-from p2p.client.files import DEFAULT_REPLICAS, SENT_AGAIN, BlocksVanished, FileClient, RingFull, block_segment
+from p2p.client.files import DEFAULT_REPLICAS, SENT_AGAIN, BlocksVanished, FileClient, block_segment
 from p2p.client.storing.lanes import Block
 from p2p.messages.files import BLOB_BLOCKS_AT_A_TIME, AskBlobs, BlobRange, BlobsLack, ScarceBlock
 
@@ -143,7 +143,7 @@ class BlobClient(FileClient):
         is_repeat: bool,
     ) -> None:
         if not all(row.addresses for row in scarce):
-            raise RingFull("no peer has room: every disk is nearly full")
+            raise self._full("no peer has room: every disk is nearly full")
 
         is_absent = {(row.file, row.block): not row.is_held for row in scarce}
         coming = (self._block_of(shipment.blobs[row.file], row, is_repeat=is_repeat) for row in scarce)
@@ -157,7 +157,7 @@ class BlobClient(FileClient):
                     shipment.total_bytes -= size_bytes
                 on_stored(block.file)
         except NoRoom as error:
-            raise RingFull(str(error)) from None
+            raise self._full(str(error)) from None
 
     def _block_of(self, blob: Blob, row: ScarceBlock, *, is_repeat: bool) -> Block:
         blocks = block_count(blob.path.size_bytes, blob.path.block_bytes)

@@ -4,7 +4,8 @@ A lease is a hint that each peer keeps by itself. A peer that misses one drops i
 replicator of another peer restores it. If all miss it, the parts are computed again.
 
 It is stored as an empty segment whose attempt is the lease's end, in seconds of ring time, so that it
-survives a restart and goes with the job. A lease that ended at `WAIVED_AT_S` marks a delivered result.
+survives a restart and goes with the job. A lease that ended at `WAIVED_AT_S` marks a spare result, and one
+that ended at `FETCHED_AT_S` a result that no longer waits for its reader.
 
 Reads and writes segments.
 """
@@ -23,6 +24,7 @@ LEASE_STAGE: Final = 3 * MAX_STEPS  # no job has so many stages
 # A lease is written a little longer than was asked, so that a loop does not write one in every round.
 SLACK: Final = 1.01
 WAIVED_AT_S: Final = 1
+FETCHED_AT_S: Final = 2
 
 
 class Leases:
@@ -45,20 +47,34 @@ class Leases:
         """Have a job stay for at least `keep_s`."""
         self._asked_at_s[job] = now_s
         if self.end_s(job) < now_s + keep_s:
+            was_fetched = self.is_fetched(job)
             self._store.drop(job, (LEASE_STAGE,))
-            with suppress(OSError):  # a full disk
-                self._store.put(job, LEASE_STAGE, 0, int(now_s + SLACK * keep_s) + 1, b"", waits=False)
+            self._put(job, int(now_s + SLACK * keep_s) + 1)
+            if was_fetched:
+                self.note_fetch(job)
 
     def waive(self, job: str) -> None:
         """Record that a job's result is spare."""
-        if not self.end_s(job):
-            with suppress(OSError):  # a full disk
-                self._store.put(job, LEASE_STAGE, 0, WAIVED_AT_S, b"", waits=False)
+        if self.end_s(job) <= FETCHED_AT_S:
+            self._put(job, WAIVED_AT_S)
 
     def is_waived(self, job: str) -> bool:
         """Whether `waive` was called for a job, also before a restart."""
         return self._store.holds(job, LEASE_STAGE, WAIVED_AT_S)
 
+    def note_fetch(self, job: str) -> None:
+        """Record that a job's result was fetched."""
+        self._put(job, FETCHED_AT_S)
+
+    def is_fetched(self, job: str) -> bool:
+        """Whether `note_fetch` was called for a job, also before a restart."""
+        return self._store.holds(job, LEASE_STAGE, FETCHED_AT_S)
+
     def forget(self, job: str) -> None:
         """A job has expired."""
         self._asked_at_s.pop(job, None)
+
+    def _put(self, job: str, end_s: int) -> None:
+        if not self._store.holds(job, LEASE_STAGE, end_s):
+            with suppress(OSError):  # a full disk
+                self._store.put(job, LEASE_STAGE, 0, end_s, b"", waits=False)

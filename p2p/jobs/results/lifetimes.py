@@ -32,6 +32,10 @@ it expires, with or without a vote.
 *A job with kept steps* stays beyond its time to live while it has a lease (`p2p.jobs.results.leases`), and a
 client may remove it earlier.
 
+*An unfetched result* (`p2p.jobs.results.waiting`) does not expire, whatever another peer says: it stays until
+it is released. Nor does a job of whose parts it consists. Other peers may have to say so (`hold`), so no job
+with kept steps expires in the first `HELD_S` after a start.
+
 *An expired job that is still needed* stays, for at most another `ORPHAN_S`: its ring output is due, or an
 unfinished job reads its kept steps.
 
@@ -68,7 +72,8 @@ from mapreduce.engines.protocol.effects import DropJob
 from mapreduce.engines.protocol.record import JobRecord, JobStatus
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.worker.worker import Worker
-from mapreduce.packing.specs.spec import MAX_TTL_S
+from mapreduce.packing.specs.spec import MAX_TTL_S, JobPlan
+from mapreduce.plan import DEFAULT_KEEP_TTL_S
 from mapreduce.system.failpoints import failpoint
 from membership.consensus.acceptor import Vote
 from membership.consensus.register import NO_BALLOT, GroupPlace
@@ -82,6 +87,7 @@ from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable
 from p2p.jobs.results.leases import LEASE_STAGE, Leases
 from p2p.jobs.results.result_records import ResultRecords
+from p2p.jobs.results.waiting import FOR_GOOD_S, stays_until_fetched
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
@@ -94,6 +100,7 @@ BARE_SPEC_S = 3600.0  # usually of a refused submission, and private; a job's ke
 SPEC_AGAIN_S = 30.0
 NEEDED_AGAIN_S = 600.0
 LISTENS_S = 3.0
+HELD_S = 100.0  # three reviews of `p2p.answers.unfetched`
 MAX_EXPIRING = 256
 REMOVAL_S = 3.0  # lets the end of a job that has only just ended be announced and traced
 
@@ -144,6 +151,8 @@ class JobLifetimes:
         # Jobs whose end we know only from a peer that maintains their results.
         self._over: set[str] = set()
         self._listens_until = -inf
+        self._started_at = -inf
+        self._held_until: dict[str, float] = {}
         self.leases = Leases(self._store)
         self._removals = Deadlines()
         self.is_needed: Callable[[str, float], bool] = lambda _job, _now: False
@@ -152,6 +161,7 @@ class JobLifetimes:
     def start(self, now: float) -> None:
         """Examine the data left from before the restart."""
         self._listens_until = now + LISTENS_S
+        self._started_at = now
         for job in self._store.jobs:
             if not is_file_id(job):
                 self._queue.guard(job, partial(self._restore_job, job), now)
@@ -237,8 +247,37 @@ class JobLifetimes:
         if plan is None:
             return None
         lease_s = self.leases.end_s(job) if plan.reuse else 0.0
-        lives_s = plan.lives_s(has_result=status is JobStatus.COMMITTED)
+        has_result = status is JobStatus.COMMITTED
+        lives_s = plan.lives_s(has_result=has_result)
+        if has_result and stays_until_fetched(plan):
+            lives_s = plan.ttl_s if self.is_left_to_kept_steps(job) else FOR_GOOD_S
         return self._context.clock.moment(max(ended_at_s + lives_s, lease_s))
+
+    def note_fetch(self, job: str, keep_s: float, now: float) -> None:
+        """Record that a result which stays until it is fetched is needed for only `keep_s` more."""
+        self.leases.note_fetch(job)
+        if self.is_left_to_kept_steps(job):
+            self.lease(job, keep_s, now)
+            self.leave_to_kept_steps(job)
+
+    def is_left_to_kept_steps(self, job: str) -> bool:
+        """Whether a result that has waited was fetched, and cannot be released because it keeps steps."""
+        return _keeps_steps(self._table.plan(job)) and self.leases.is_fetched(job)
+
+    def leave_to_kept_steps(self, job: str) -> None:
+        """Let a fetched result expire with its kept steps, even if a peer has missed the fetch."""
+        if (end := self.own_end(job)) is not None:
+            self._expiry[job] = end
+
+    def hold(self, job: str, now: float) -> None:
+        """Keep a job of whose parts an unfetched result consists. The lease outlasts the asker's absence."""
+        if any(self._store.held(job)):
+            self._held_until[job] = now + HELD_S
+            self.lease(job, DEFAULT_KEEP_TTL_S, now)
+
+    def _waits_for_good(self, job: str, now: float) -> bool:
+        end = self.own_end(job)
+        return end is not None and end > now + FOR_GOOD_S / 2
 
     def lease(self, job: str, keep_s: float, now: float) -> None:
         """Keep a job for at least so long from now."""
@@ -247,8 +286,9 @@ class JobLifetimes:
             self.expires(job, now + keep_s)
 
     def remove_soon(self, job: str, now: float) -> None:
-        """Forget a job before its time to live is over, if it has ended."""
-        if any(self._store.held(job)):
+        """Forget a job's kept steps early, if it has ended and no unfetched result needs it."""
+        is_held = self._waits_for_good(job, now) or now < self._held_until.get(job, -inf)
+        if any(self._store.held(job)) and not is_held:
             self._removals.setdefault(job, now + REMOVAL_S)
 
     def release(self, job: str, now: float) -> None:
@@ -371,7 +411,13 @@ class JobLifetimes:
             if self.is_needed(job, now) and now < self._overdue_since.setdefault(job, now) + ORPHAN_S:
                 self._expiry[job] = now + NEEDED_AGAIN_S
                 continue
+            if now < self._started_at + HELD_S and _keeps_steps(self._table.plan(job)):
+                self._expiry[job] = self._started_at + HELD_S
+                continue
             end = self.own_end(job)
+            if end is not None and self._waits_for_good(job, now):
+                self._expiry[job] = end
+                continue
             may_go_on = now < self._listens_until and len(self._context.member_ids()) > 1
             if end is None or self._end_was_announced(job) or (end <= now and not may_go_on):
                 self._forget(job, now)
@@ -406,6 +452,7 @@ class JobLifetimes:
         self._queue.perform(self._worker.forget(job, now, is_over=is_over))
         self._over.discard(job)
         self._overdue_since.pop(job, None)
+        self._held_until.pop(job, None)
         self.leases.forget(job)
         if is_over:
             self._table.are_gone([job])
@@ -420,3 +467,7 @@ class JobLifetimes:
         vote = self._registers.acceptor.get(JOB_KEY + job)
         is_member = vote is not None and self._registers.me in vote.record.members
         return is_member and not self.is_over(job)
+
+
+def _keeps_steps(plan: JobPlan | None) -> bool:
+    return plan is not None and plan.reuse is not None and bool(StageGraph(plan).kept_stages)

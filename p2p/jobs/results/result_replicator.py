@@ -265,6 +265,9 @@ class ResultReplicator(JobPart):
                 self._holder.fetch_record(message, sender, now)
             case r.CopyOutcome():
                 self._checks.take_outcome(message, now)
+            case r.KeepParts(jobs=jobs):
+                for job in jobs:
+                    self._lifetimes.hold(job, now)
             case r.TimeIsOver(job=job):
                 self._lifetimes.time_is_over(job, now)
             case r.CheckResult(job=job):

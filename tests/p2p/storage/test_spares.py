@@ -79,32 +79,3 @@ def test_each_byte_counts_as_one_kind(tmp_path: Path) -> None:
     expected = {"files_bytes": 50e3, "results_bytes": 100e3, "spare_bytes": 210e3, "free_bytes": 346e3}
     assert space_counters(store) == pytest.approx(expected, rel=0.01)
     assert [job for job, _ in largest_jobs(store)] == JOBS[:1]
-
-
-@pytest.mark.parametrize(
-    ("free_bytes", "result_bytes", "stays"),
-    [(0, 50_000, True), (103_000, 1_000, True), (103_000, 50_000, False)],
-    ids=["too full", "little to gain", "worth it"],
-)
-def test_an_unfetched_result_yields_to_a_full_disk_only_if_that_makes_room_for_work(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, free_bytes: int, result_bytes: int, stays: bool
-) -> None:
-    store = store_with_last_resort(tmp_path, result_bytes)
-    monkeypatch.setattr(shutil, "disk_usage", lambda _path: SimpleNamespace(free=free_bytes))
-    store.is_full()
-    assert bool(store.bytes_held) == stays
-
-
-def test_an_unfetched_result_does_not_yield_to_a_segment_that_cannot_fit(tmp_path: Path) -> None:
-    store = store_with_last_resort(tmp_path, 500_000)
-    assert store.is_full(2_000_000)
-    assert store.bytes_held
-    assert not store.is_full(600_000)
-
-
-def store_with_last_resort(directory: Path, size_bytes: int) -> Store:
-    job = "1" * 32
-    store = Store(str(directory), low_free_bytes=100_000, max_bytes=1_000_000, syncs=None)
-    store.put(job, 0, 0, 1, bytes(size_bytes))
-    store.spares.last_resorts = {job: lambda: store.drop_job(job)}
-    return store

@@ -25,7 +25,7 @@ from p2p.extensions.each_and_launch.client.departure import Departure
 
 __all__ = ["RunNote", "locked", "note_of", "remember", "save"]
 
-MAX_AGE_S = 400 * 86400.0  # since the start or the last `attach`; a result lasts for at most 30 days
+MAX_AGE_S = 400 * 86400.0  # since the start or the last `attach`; later, that needs --share
 
 
 @dataclass(frozen=True, slots=True)

@@ -43,6 +43,6 @@ class ShareParts:
         """An upper bound: spares may be evicted, and any blob may be one that the asking client needs."""
         store = self._store
         store.removals.wait()
-        others = {key for key in store.spares.in_store if not is_blob(key)}.union(store.spares.last_resorts)
+        others = {key for key in store.spares.in_store if not is_blob(key)}
         evictable_bytes = self._blobs.held_bytes() + sum(map(store.job_bytes, others))
         return store.free_bytes() + evictable_bytes

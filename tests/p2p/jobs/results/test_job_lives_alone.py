@@ -21,6 +21,7 @@ from p2p.core.table import JobTable
 from p2p.jobs.results.leases import LEASE_STAGE
 from p2p.jobs.results.lifetimes import NEEDED_AGAIN_S, ORPHAN_S, SPEC_AGAIN_S, JobLifetimes
 from p2p.jobs.results.result_records import ResultRecords
+from p2p.jobs.results.waiting import FOR_GOOD_S
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
 from tests.mapreduce.fake_swarm import plan
@@ -178,7 +179,9 @@ def test_the_record_of_a_job_that_is_over_is_kept_for_the_jobs_time_to_live(stat
     assert house.votes == {}
 
 
-@pytest.mark.parametrize(("status", "lives_s"), [(JobStatus.COMMITTED, MAX_TTL_S), (JobStatus.FAILED, TTL_S)])
+@pytest.mark.parametrize(
+    ("status", "lives_s"), [(JobStatus.COMMITTED, FOR_GOOD_S), (JobStatus.FAILED, TTL_S)]
+)
 def test_only_a_result_waits_for_its_reader(status: JobStatus, lives_s: float) -> None:
     house = House()
     house.table.take_plan(JOB, replace(PLAN, awaits_reader=True))
