@@ -337,11 +337,11 @@ class EngineParts:
             context, table, registers, self.leading, self.lifetimes, tell_fate=self.outcomes.tell
         )
         self.releases = JobReleases(context, store, records, self.lifetimes, table, self.outputs)
-        unfetched = UnfetchedResults(
-            context, store, records, self.lifetimes, table, self.outputs, self.traces.note_eviction
+        self.unfetched = UnfetchedResults(
+            context, store, records, self.lifetimes, table, self.outputs, self.releases
         )
         self.results.on_check = self.releases.repeat
-        self.releases.listeners += unfetched.on_released, self.traces.on_released
+        self.releases.listeners += self.unfetched.on_released, self.traces.on_released
         self.listings = Listings(self.me, self.ring_files.shortfalls.machines)
         kept_search = KeptSearch(self.ring_files.catalogue, store)
         self.ring_files.blocks.on_file_changed = kept_search.file_changed
@@ -355,7 +355,7 @@ class EngineParts:
             self.table_copies,
             self.outputs,
             self.releases,
-            unfetched,
+            self.unfetched,
             self.traces,
             self.ports,
             self.ports.link,
@@ -438,7 +438,9 @@ class EngineParts:
         return self.pairs.give_up_dead(now)
 
     def _keep_only(self, job: str, digest: str) -> None:
-        self.vetting.keep_only(job, digest)
+        record = self.finals.records.get(job)
+        if record is None or record.spec_digest != digest:  # an ended job's spec may have lost its variables
+            self.vetting.keep_only(job, digest)
 
     def _highest_ballot(self, job: str) -> int:
         """Return the highest leadership or generation of a job that this peer knows."""

@@ -23,7 +23,6 @@ from mapreduce.interfaces.jobs import Job
 from mapreduce.interfaces.sessions.default_engine import RING_NAMES, configured_engine
 from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.given_records import Records
-from mapreduce.packing.specs.spec import MAX_TTL_S
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import of_file, variables_of
 from mapreduce.plan import DEFAULT_KEEP_TTL_S, DEFAULT_REPLICAS, LAUNCH_STEP
@@ -131,7 +130,6 @@ def detach(
         # The other options, such as --max-runtime, are those of the script's pools.
         job_options = options_from({name: given[name] for name in ("priority", "replicas", "send_imports")})
         job_options["job_id"] = job_id
-        job_options["ttl_s"] = MAX_TTL_S
         token = Token(following.where.held_keys().restricted_to(Role.SUBMIT))
         job_options["env"] = variables | {"RINGREDUCE_TOKEN": token.to_text()}
         packed = pack(job, directory=command.root)
