@@ -10,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.reports.traces.head import HEAD, Head, pack_head
-from membership.features import PREVIOUS_LEVEL
 from membership.view import Member, NodeId
 from p2p.client.contact import Contact
 from p2p.client.traces import TraceClient
@@ -42,8 +41,7 @@ class TwoPeers(TraceClient):
 
     def ask(self, question: Any, _answer_type: Any, **_: Any) -> Any:
         assert isinstance(question, AskMembers)
-        meta = (("level", str(PREVIOUS_LEVEL)),)  # those peers know the question too
-        members = [Member(NodeId(at), at, session=1, slots=1, meta=meta) for at in self._peers]
+        members = [Member(NodeId(at), at, session=1, slots=1) for at in self._peers]
         return SimpleNamespace(me="127.0.0.1:1", members=members)
 
     def _send(self, address: str, message: Any) -> None:
