@@ -11,9 +11,8 @@ their fields, in order and without names; each field's type sets its limits (`me
 
 How messages change
 -------------------
-A ring runs one release (`membership.features`). But gossip, `members`, `jobs`, `cancel` and `down` work
-across releases, and so does all that a client sends before it is refused. Such a message may only change in
-these ways:
+A ring runs one release. But clients may put questions to the peers of another (`p2p.messages.releases`). Such
+a question, its answer, and `Refused` may only change in these ways:
 
 - A new field goes last and has a default.  A release that does not know it ignores it; one that expects it
   from an earlier release takes the default.  Fields never move, disappear or change their meaning.
@@ -24,10 +23,9 @@ these ways:
 - The members of a union are structs with an explicit `tag`, which is never used again either.
 - A limit may grow, and never shrinks.
 
-All this also holds for what is stored (`p2p.messages.stored`).  `PROTOCOL_VERSION` names a family of releases
-that talk to each other.  It only changes when one of these rules must be broken; then all peers have to be
-stopped at once.  The four bytes and the first four items never change their meaning, so peers of any two
-families can name each other, and tell a peer from a client (`speaking_peer`).
+All this also holds for what is stored (`p2p.messages.stored`).  The four bytes and the first four items
+never change their meaning, so peers of any two releases can name each other, and tell a peer from a client
+(`speaking_peer`).
 
 What it costs
 -------------

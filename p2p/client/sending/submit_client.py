@@ -42,11 +42,10 @@ from mapreduce.errors import Cause, JobDefinitionError, UsageError
 from mapreduce.interfaces.sessions.job_ownership import halt_if_terminating
 from mapreduce.packing.specs.spec import job_id_of
 from mapreduce.system.warning_lines import DelayLine
-from membership.features import upgrade_advice
 from membership.view import Member
 from p2p.client.connection import PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
 from p2p.client.job_client import JobClient
-from p2p.client.releases import require_this_release
+from p2p.client.releases import other_release, require_this_release
 from p2p.client.sending.environments import PackagesNotThere
 from p2p.client.sending.unfit_peers import UnfitPeers
 from p2p.errors import NoPeerReached, PeerError
@@ -195,7 +194,7 @@ class SubmitClient(JobClient):
             UsageError: the ring runs another release.
             NoPeerReached: no peer answered.
         """
-        if self.contact.members and not upgrade_advice(self.contact.members):
+        if self.contact.members and not other_release(self.contact.members):
             return
         with _turns:
             self._end_early_link()

@@ -26,7 +26,7 @@ def test_a_stated_cause_overrules_the_words() -> None:
     assert is_for_lack_of_room(
         Failure(
             kind="InputGone",
-            message="only ringreduce 0.7 or later brings the script's files home",
+            message="reworded",
             stated_cause=Cause.NO_ROOM,
         )
     )
@@ -47,6 +47,10 @@ def test_the_words_that_stored_failures_and_other_releases_rely_on_stay() -> Non
 )
 def test_attach_knows_the_row_for_older_clients_by_its_text(before: list[Any]) -> None:
     changes = [["changes", b"1"], ["changes", b"2"], b"content"]
-    rows = [*before, ["failed", b"attach", "reworded"], *changes]
+    rows = [
+        *before,
+        ["failed", b"attach", "only ringreduce 0.7 or later brings the script's files home"],
+        *changes,
+    ]
     assert list(without_upgrade_row(iter(rows))) == [*before, *changes]
     assert list(without_upgrade_row(iter(before))) == before
