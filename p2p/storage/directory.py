@@ -24,8 +24,8 @@ process dies between the two steps, 0.1.0 finds no votes and starts as a new acc
 
 The directory itself is also locked, so that systemd-tmpfiles does not clean it.
 
-A peer without a configured directory uses a temporary one and removes it on exit. After SIGKILL the directory
-remains, unlocked, and the same user's next such peer removes it.
+A throwaway peer, as of `LocalSwarm`, uses a temporary directory and removes it on exit. After SIGKILL the
+directory remains, unlocked, and the same user's next such peer removes it.
 """
 
 from __future__ import annotations

@@ -97,7 +97,7 @@ _RING_POOL = re.compile(
     "--ttl",
     type=Seconds(1, MAX_TTL_S),
     metavar="S",
-    help="How long the ring keeps the result.  [default: 7 days]",
+    help="How long the ring keeps the result.  [default: until it is fetched, and at least 7 days]",
 )
 def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     """Run a Python script on a peer, with its modules and packages, so that this machine can go offline.
