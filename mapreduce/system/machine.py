@@ -33,6 +33,7 @@ from functools import cache
 from math import ceil, inf
 from typing import Final, NamedTuple
 
+from mapreduce.system.mount_table import mounts
 from mapreduce.system.optional_files import bytes_in
 
 __all__ = [
@@ -169,16 +170,17 @@ def _left_bytes(level: str, limit_file: str, used_file: str, unused_line: str) -
 def _levels(root: str, controller: str) -> Iterator[tuple[int, str]]:
     """Give (version, directory) of each group that contains this process, its own first."""
     groups = _groups(_read(root, "proc/self/cgroup"), controller)
-    for version, top, point in _mounts(_read(root, "proc/self/mountinfo"), controller):
-        if version not in groups:
+    for mount in mounts(os.path.join(root, "proc/self/mountinfo")):
+        version = {"cgroup": 1, "cgroup2": 2}.get(mount.kind, 0)
+        if version not in groups or (version == 1 and controller not in mount.options.split(",")):
             continue
         path = os.path.normpath(groups[version])
-        hidden = top.rstrip("/")
+        hidden = mount.root.rstrip("/")
         if hidden and (path == hidden or path.startswith(f"{hidden}/")):
             path = path[len(hidden) :]
         elif hidden or path.startswith("/.."):  # it is outside of what is mounted here
             path = "/"
-        directory = os.path.join(root, point.lstrip("/"))
+        directory = os.path.join(root, mount.point.lstrip("/"))
         parts = [part for part in path.split("/") if part]
         for count in range(len(parts), -1, -1):
             yield version, os.path.join(directory, *parts[:count])
@@ -193,25 +195,6 @@ def _groups(text: str, controller: str) -> dict[int, str]:
         elif controller in controllers.split(","):
             found[1] = path
     return found
-
-
-def _mounts(text: str, controller: str) -> Iterator[tuple[int, str, str]]:
-    """Read `/proc/self/mountinfo`: (version, the group that is its root, where it is mounted)."""
-    for line in text.splitlines():
-        fields, _, behind = line.partition(" - ")
-        here = fields.split()
-        there = behind.split()
-        if len(here) < 5 or not there:
-            continue
-        top, point = (_unescaped(field) for field in here[3:5])
-        if there[0] == "cgroup2":
-            yield 2, top, point
-        elif there[0] == "cgroup" and controller in there[-1].split(","):
-            yield 1, top, point
-
-
-def _unescaped(field: str) -> str:
-    return field.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
 
 
 def _read(directory: str, name: str) -> str:

@@ -102,7 +102,7 @@ def _folders_up_to_mount(folder: str) -> Iterator[str]:
 def _is_syncfs_cheaper(device: int, count: int, size_bytes: int) -> bool:
     if count < MANY_PATHS:
         return False
-    from mapreduce.system.changes.file_systems import mount_of
+    from mapreduce.system.mount_table import mount_of
 
     release = list(map(int, re.findall(r"\d+", os.uname().release)))
     if mount_of(device).kind not in _KINDS_WITH_SYNCFS or release < _LINUX_WITH_SYNCFS_ERRORS:

@@ -9,17 +9,16 @@ This module reads /proc and starts processes.
 from __future__ import annotations
 
 import os
-import re
 import shutil
 import subprocess
 from contextlib import suppress
-from pathlib import Path
+
+from mapreduce.system.mount_table import mounts
 
 __all__ = ["SUBTYPE", "fusermount", "mounts_below", "unmount_below"]
 
 SUBTYPE = "ringreduce"
 HELPER_LIMIT_S = 30.0
-_ESCAPE = re.compile(rb"\\([0-7]{3})")
 
 
 def fusermount() -> str | None:
@@ -30,12 +29,7 @@ def fusermount() -> str | None:
 
 def mounts_below(directory: str) -> list[str]:
     """Return our mount points in a directory."""
-    try:
-        rows = [line.split(b" ") for line in Path("/proc/self/mounts").read_bytes().splitlines()]
-    except OSError:
-        return []
-    ours = (row[1] for row in rows if row[2:3] == [f"fuse.{SUBTYPE}".encode()])
-    points = (os.fsdecode(_ESCAPE.sub(lambda found: bytes([int(found[1], 8)]), point)) for point in ours)
+    points = (mount.point for mount in mounts() if mount.kind == f"fuse.{SUBTYPE}")
     return [point for point in points if point.startswith(os.path.join(os.path.realpath(directory), ""))]
 
 

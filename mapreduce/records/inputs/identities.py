@@ -44,9 +44,9 @@ import xxhash
 from mapreduce.plan import IDENTIFIED
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url
-from mapreduce.system.changes.file_systems import mount_of
 from mapreduce.system.changes.locks import keeping_locks, program_waits
 from mapreduce.system.changes.stamps import Stamp, has_exact_times, stamp_of
+from mapreduce.system.mount_table import mount_of
 
 __all__ = [
     "UNPROVEN",

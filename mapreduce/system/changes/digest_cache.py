@@ -27,9 +27,9 @@ from xxhash import xxh3_64_hexdigest
 
 from mapreduce.system.changes import contents
 from mapreduce.system.changes.contents import FileContent, describe, fresh_status, read_fast_digest
-from mapreduce.system.changes.file_systems import ALWAYS_CURRENT, mount_of
 from mapreduce.system.changes.locks import is_own_file, keeping_locks_of_all
 from mapreduce.system.changes.stamps import Stamp, await_tick, has_exact_times, is_recent, is_settled
+from mapreduce.system.mount_table import ALWAYS_CURRENT, mount_of
 from mapreduce.system.optional_files import cache_directory
 
 __all__ = ["Status", "contents_of", "fast_digest", "forget_digests", "known_contents", "small_digests"]

@@ -14,8 +14,8 @@ import os
 import stat
 from io import FileIO
 
-from mapreduce.system.changes.file_systems import ALWAYS_CURRENT, mount_of
 from mapreduce.system.changes.stamps import Stamp, has_exact_times, is_old, is_recent
+from mapreduce.system.mount_table import ALWAYS_CURRENT, mount_of
 
 __all__ = ["read_once"]
 

@@ -22,8 +22,8 @@ import sys
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import suppress
 
-from mapreduce.system.changes.file_systems import mount_of
 from mapreduce.system.changes.locks import descriptors_of, keeping_locks_of_all, open_inodes
+from mapreduce.system.mount_table import mount_of
 
 __all__ = ["has_no_writer", "is_open_for_writing", "quick_answers"]
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 
 from inotify_simple import INotify, flags
 
-from mapreduce.system.optional_files import read_in
+from mapreduce.system.mount_table import mounts
 
 _ENDS_WRITING = flags.CLOSE_WRITE | flags.DELETE | flags.MOVED_FROM | flags.MOVED_TO
 _REPLACES = flags.CREATE | flags.DELETE | flags.MOVED_FROM | flags.MOVED_TO
@@ -221,10 +221,4 @@ class FolderEvents:
 
 
 def _remote_devices() -> set[int]:
-    devices = set()
-    for line in read_in("/proc/self", "mountinfo").splitlines():
-        mount, _, file_system = line.partition(" - ")
-        if file_system.startswith(_REMOTE):
-            major, minor = mount.split()[2].split(":")
-            devices.add(os.makedev(int(major), int(minor)))
-    return devices
+    return {mount.device for mount in mounts() if mount.kind.startswith(_REMOTE)}

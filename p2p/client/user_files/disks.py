@@ -20,20 +20,16 @@ from __future__ import annotations
 
 import errno
 import os
-import re
 import select
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import PurePath
 
-from mapreduce.system.optional_files import bytes_in
+from mapreduce.system.mount_table import TABLE, mounts
 from mapreduce.system.sharing.paths import SharedPaths, is_below
 from p2p.client.user_files.named_paths import NamedPaths
 
 __all__ = ["Disks", "MountWatch", "disks_above", "disks_of", "is_mounted"]
-
-TABLE = "/proc/self/mountinfo"
-_ESCAPE = re.compile(rb"\\([0-7]{3})")
 
 
 def disks_of(shared: SharedPaths) -> dict[str, bytes]:
@@ -139,11 +135,5 @@ def _with_parents(locations: Collection[str]) -> set[str]:
 
 def _mounts(candidates: Collection[str]) -> dict[str, bytes]:
     """Return the table's rows by their mount points. Without a table, ask which candidates are such."""
-    rows = bytes_in(TABLE).splitlines()
-    if not rows:
-        return dict.fromkeys(filter(os.path.ismount, candidates), b"")
-    return {_unescaped(row.split(b" ")[4]): row for row in rows}
-
-
-def _unescaped(point: bytes) -> str:
-    return os.fsdecode(_ESCAPE.sub(lambda found: bytes([int(found[1], 8)]), point))
+    rows = {mount.point: mount.row for mount in mounts(TABLE)}
+    return rows or dict.fromkeys(filter(os.path.ismount, candidates), b"")

@@ -25,11 +25,11 @@ from mapreduce.extensions.calls.large_values import LargeValues
 from mapreduce.system.changes import digest_cache, kept_contents, locks, stamps, writers
 from mapreduce.system.changes.contents import read_parts
 from mapreduce.system.changes.digest_cache import contents_of, fast_digest
-from mapreduce.system.changes.file_systems import Mount
 from mapreduce.system.changes.file_versions import FileVersion
 from mapreduce.system.changes.kept_contents import read_once
 from mapreduce.system.changes.locks import end_helpers, keeping_locks
 from mapreduce.system.changes.writers import is_open_for_writing
+from mapreduce.system.mount_table import Mount
 from mapreduce.system.sharing.watcher import PathStatus
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux has leases")

@@ -13,8 +13,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from mapreduce.system import durable, output_syncs
-from mapreduce.system.changes import file_systems
+from mapreduce.system import durable, mount_table, output_syncs
 from mapreduce.system.output_syncs import MANY_PATHS, sync_output, sync_stream
 
 
@@ -57,7 +56,7 @@ def test_a_whole_file_system_is_synced_only_where_that_is_cheap_and_sure(
     is_enough: bool,
 ) -> None:
     files = made(tmp_path, count)
-    monkeypatch.setattr(file_systems, "mount_of", lambda _: file_systems.Mount(kind))
+    monkeypatch.setattr(mount_table, "mount_of", lambda _: mount_table.Mount(kind))
     monkeypatch.setattr(os, "uname", lambda: SimpleNamespace(release=release))
     monkeypatch.setattr(output_syncs, "read_in", lambda *_: f"Dirty:  {dirty_kib} kB\nWriteback:  0 kB\n")
     monkeypatch.setattr(output_syncs, "_syncfs", lambda _: works)

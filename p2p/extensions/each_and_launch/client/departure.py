@@ -27,8 +27,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import cache
 
-from mapreduce.system.changes.file_systems import ALWAYS_CURRENT, mount_of
 from mapreduce.system.changes.stamps import WHOLE_SECONDS_TICK_NS, has_exact_times
+from mapreduce.system.mount_table import ALWAYS_CURRENT, mount_of
 from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.sharing.copying import digest_of
 from mapreduce.system.sharing.paths import SharedPaths, is_below

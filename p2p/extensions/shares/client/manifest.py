@@ -25,10 +25,10 @@ from mapreduce.packing.specs.ignored_files import announce_ignored
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import known_contents
-from mapreduce.system.changes.file_systems import mount_of
 from mapreduce.system.changes.stamps import is_recent
 from mapreduce.system.collector import no_collections
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
+from mapreduce.system.mount_table import mount_of
 from mapreduce.system.next_command import Options, advising
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.plain_text import some_of
