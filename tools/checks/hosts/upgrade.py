@@ -94,7 +94,7 @@ def story(laptop: Laptop, fault: str) -> list[str]:
         (laptop.disk / name).write_text(text)
     cli(old, "up", *laptop.hosts, "--slots=1", "--with=pyarrow", "--with=numpy", *laptop.up_options)
     cli(old, "put", "in.txt", "in.txt")
-    stored = laptop.run(old, "stored.py", "write").stdout
+    stored = laptop.run("env", "RINGREDUCE_ON=ring", old, "stored.py", "write").stdout
     unfetched = cli(old, "submit", "wordcount", "ring:in.txt", "--detach").stdout.strip()
     running = cli(old, "submit", "slow.py", "in.txt", "--detach").stdout.strip()
     refused = cli(new, "up")
@@ -112,8 +112,9 @@ def story(laptop: Laptop, fault: str) -> list[str]:
     levels = {row["meta"]["level"] for row in members if row["status"] == "alive"}
     claims["the ring is not whole"] = (len(members), len(levels)) == (3, 1)
     claims["the new ring has taken old work"] = "later release" in cli(old, "put", "in.txt", "c").stderr
-    claims["the file is lost"] = cli(new, "get", "in.txt", "-").stdout == FILES["in.txt"]
-    claims["the table or cache differs"] = bool(stored) and laptop.run(new, "stored.py").stdout == stored
+    claims["the file is lost"] = cli(new, "get", "in.txt").stdout == FILES["in.txt"]
+    found = laptop.run("env", "RINGREDUCE_ON=ring", new, "stored.py").stdout
+    claims["the table or cache differs"] = bool(stored) and found == stored
     claims["the unfetched result is lost"] = "be\t2" in cli(new, "attach", unfetched, "-q").stdout
     claims["copies are missing"] = "warning" not in cli(new, "health", "--min-peers=3").stderr
     claims["the old release cannot stop the ring"] = cli(old, "down").returncode == 0
