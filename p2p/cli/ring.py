@@ -88,7 +88,8 @@ max_disk_option = click.option(
     "--data",
     type=click.Path(path_type=Path),
     metavar="DIR",
-    help="Where the peer stores its id and its data. Without it, a restarted peer is new and empty.",
+    help="Where the peer stores its id and its data. Without it, the peer begins empty, and leaves a "
+    "folder behind only if that may hold a last copy.",
 )
 @click.option("--slots", type=int, help="Tasks at a time [default: the number of cores it may use].")
 @click.option(
@@ -162,6 +163,7 @@ max_disk_option = click.option(
 @token_option
 @click.option("--peers-here", type=click.IntRange(min=1), default=1, hidden=True)
 @click.option("--silent-when-ready", is_flag=True, hidden=True)
+@click.option("--unnamed", is_flag=True, hidden=True)
 @click.option("--lifeline", type=int, hidden=True)
 @click.option("--die-with-parent", is_flag=True, hidden=True)
 def peer(lifeline: int | None, die_with_parent: bool, silent_when_ready: bool, **given: Any) -> int:
@@ -177,7 +179,10 @@ def peer(lifeline: int | None, die_with_parent: bool, silent_when_ready: bool, *
 
     if (repair_after_s := given.pop("repair_after")) is not None:
         given["repair_after_s"] = repair_after_s
+    # A peer that ends with the program that started it is a throwaway, unless that program says otherwise.
+    is_by_hand = given["data"] is None and lifeline is None and not die_with_parent
     config = PeerConfig.from_text(
+        is_unnamed=given.pop("unnamed") or is_by_hand,
         join=tuple(part for text in given.pop("join") for part in split_addresses(text)),
         keys=key_source(given.pop("keys"), given.pop("cluster"), given.pop("token")),
         short_circuits=given.pop("short_circuit"),
@@ -223,7 +228,8 @@ def swarm(count: int, data: Path | None, port: int | None, quiet: bool, **of_pee
     """Start N peers on this machine.
 
     Each prints its 'ready ADDR NODE-ID'.  They run until this command
-    ends, by Ctrl-C or SIGTERM, and end with it.
+    ends, by Ctrl-C or SIGTERM, and end with it. Without --data they begin
+    empty, and leave a folder behind only if that may hold a last copy.
     """
     from p2p.cli.swarm import run_swarm
 

@@ -12,6 +12,7 @@ from membership.view import NodeId, Status
 from p2p.core.service import LeftHere
 from p2p.files.catalogue import INPUTS
 from p2p.jobs.groups import is_needed
+from p2p.jobs.results.waiting import stays_until_fetched
 from p2p.packs import is_pack, packed_id
 from p2p.peer.parts import EngineParts
 
@@ -89,6 +90,20 @@ class Handover:
                 "keep its data, and start it again to use them"
             )
 
+    def has_last_copy(self, others: Sequence[NodeId], now: float) -> bool:
+        """Whether a file, a cache or an unfetched result may be on none of these peers, but here."""
+        parts = self._parts
+        if parts.files.spools.on_disk():
+            return True
+        if not all(parts.results.is_held_by(job, others) for job in parts.unfetched.jobs()):
+            return True
+        if others and parts.ring_files.has_handed_over(now):
+            return any(map(_is_users, self._files_only_here(others)))
+        plans = (parts.table.plan(job) for job in parts.store.jobs if parts.lifetimes.runs(job))
+        if any(plan is not None and stays_until_fetched(plan) for plan in plans):
+            return True  # its submitter may be gone, and it continues if the peer starts again
+        return any(_is_users(entry.name) for entry in parts.ring_files.catalogue.entries())
+
     def _files_only_here(self, others: Sequence[NodeId]) -> list[str]:
         files = self._parts.ring_files
         names = []
@@ -129,3 +144,8 @@ class Handover:
             blocks=parts.ring_files.blocks.to_hand_over(),
             replicas=max(replicas, default=0),
         )
+
+
+def _is_users(name: str) -> bool:
+    """Whether a ring file is more than what a client can send or compute again."""
+    return not name.startswith(INPUTS)

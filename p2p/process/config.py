@@ -41,7 +41,9 @@ class PeerConfig:
         advertise: Others connect to this address. It differs from `listen` if that is a wildcard or is behind
             an address translation.
         join: The peer joins through these addresses, which are already resolved.
-        data: The peer stores its data in this directory. With None it uses a temporary one.
+        data: The peer stores its data in this directory. With None it makes one.
+        is_unnamed: Its user has named no directory, so that goes unless it may hold a last copy; see
+            `p2p.storage.unnamed`. If this is False and `data` is None, the directory always goes.
         slots: So many tasks run at a time.
         memory_bytes: Each task may use this much memory.
         max_disk_bytes: The peer may store this much. With None, the disk is the limit.
@@ -70,6 +72,7 @@ class PeerConfig:
     advertise: HostPort
     join: tuple[HostPort, ...]
     data: Path | None = None
+    is_unnamed: bool = False
     slots: int
     memory_bytes: int
     zone: str = ""

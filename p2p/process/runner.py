@@ -13,6 +13,7 @@ import contextlib
 import os
 import random
 import select
+import shlex
 import signal
 import time
 from collections.abc import Callable
@@ -58,6 +59,7 @@ from p2p.process.config import SAFE, PeerConfig
 from p2p.process.deliveries import DeliveryService
 from p2p.process.key_file import KeyFile
 from p2p.process.known_peers import KnownPeers, known_peers
+from p2p.process.last_copies import may_hold_last_copy
 from p2p.process.late_seeds import LateSeeds
 from p2p.process.logs import peer_logger
 from p2p.process.machine_load import MachineLoad
@@ -75,9 +77,11 @@ from p2p.storage.removals import Removals
 from p2p.storage.reserve import RESERVE_BYTES
 from p2p.storage.store import Store
 from p2p.storage.syncing import SyncThread
+from p2p.storage.unnamed import adopt, mark_disposable, review_earlier, unmark, unnamed_folder
 from p2p.storage.votes import VoteStore
 from p2p.transport.addresses import BULK_PORT_META, HostPort, parse_address, resolve
 from p2p.transport.interface import Transport
+from p2p.transport.keys import DEFAULT_CLUSTER, default_directory
 from p2p.transport.tunnel import LENT_VARIABLE, note_translation
 from p2p.transport.zmq_transport import ZmqTransport
 
@@ -117,7 +121,7 @@ def run_peer(
         wakeup = stack.enter_context(contextlib.closing(Wakeup()))
         stack.enter_context(stop_signals(received))
         stack.enter_context(wakeup.on_signals())
-        directory = stack.enter_context(DataDirectory(config.data))
+        directory = _directory(config, stack)
         token = config.keys.load_to_serve(config.listen)
         sockets = ZmqTransport(
             token.keys,
@@ -145,7 +149,7 @@ def run_peer(
             former = known_peers(directory.path)
             swim = _swim(config, identity, transport, (*token.addresses, *former), votes.disk)
             # What is in a temporary directory ends with this process anyway.
-            is_durable = config.durability == SAFE and config.data is not None
+            is_durable = config.durability == SAFE and (config.data is not None or config.is_unnamed)
             syncs = SyncThread(wakeup.wake) if is_durable else None
             segments = str(directory.path / "segments")
             store = Store(
@@ -209,10 +213,35 @@ def run_peer(
             return not received and (lifeline is None or not _has_ended(lifeline))
 
         peer.run(time.monotonic, wanted, waited_s, wakeup.drain)
+        if config.is_unnamed and not may_hold_last_copy(jobs.parts, sockets.keys, time.monotonic()):
+            mark_disposable(directory.path)
         if reason := peer.cut_off(time.monotonic()):
             logger.error(reason)
             return NoPeerReached.exit_code
     return INTERRUPTED if signal.SIGINT in received else 0
+
+
+def _directory(config: PeerConfig, stack: contextlib.ExitStack) -> DataDirectory:
+    """Lock the peer's data directory, until `stack` is closed."""
+    path = config.data
+    if path is None and config.is_unnamed:
+        path = stack.enter_context(unnamed_folder(config.listen.port, _command(config)))
+    directory = stack.enter_context(DataDirectory(path))
+    unmark(directory.path)
+    if config.data is not None and not config.is_unnamed:
+        adopt(directory.path)
+        review_earlier(config.listen.port)
+    return directory
+
+
+def _command(config: PeerConfig) -> str:
+    """Return how to start this peer again. A token is a secret, and is left out."""
+    words = ["ringreduce", "peer", "--listen", str(config.listen)]
+    for address in config.join:
+        words += ["--join", str(address)]
+    if config.keys.token is None and config.keys.path != default_directory(DEFAULT_CLUSTER, os.environ):
+        words += ["--keys", str(config.keys.path.absolute())]
+    return shlex.join(words)
 
 
 class ReadyLine:
@@ -333,7 +362,8 @@ def _swim(
         meta.append((MAX_DISK_META, str(config.max_disk_bytes)))
     if config.resources is not None:
         meta.append((HAS_META, has_meta(config.resources.amounts)))
-    if config.data is not None and config.repair_after_s:  # without `data` it returns as another peer
+    may_return = config.data is not None and not config.is_unnamed  # otherwise it is new at its next start
+    if may_return and config.repair_after_s:
         meta.append((REPAIR_AFTER_META, f"{config.repair_after_s:.0f}"))
     if config.waits_when_alone:
         meta.append((ALONE_META, "wait"))

@@ -402,7 +402,7 @@ class JobLifetimes:
         if not self._context.clock.is_sure:
             return
         for job in self._expiry.pop_due(now, MAX_EXPIRING):
-            if self._runs(job):
+            if self.runs(job):
                 self._expiry[job] = now + ORPHAN_S
                 continue
             if (lease_s := self.leases.end_s(job)) > self._context.clock.at(now):
@@ -462,7 +462,7 @@ class JobLifetimes:
             if is_over:
                 part.end_job(job)
 
-    def _runs(self, job: str) -> bool:
+    def runs(self, job: str) -> bool:
         """Whether this peer is one of those that keep a job's record, and does not know of its end."""
         vote = self._registers.acceptor.get(JOB_KEY + job)
         is_member = vote is not None and self._registers.me in vote.record.members

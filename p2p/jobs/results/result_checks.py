@@ -192,6 +192,7 @@ class ResultChecks:
         result.missed = frozenset(node for node, attempts in unheard.items() if attempts)
         holding = {node for node, attempts in check.held.items() if attempts & result.attempts.keys()}
         recording = {node for node, record in check.records.items() if record > 0}
+        result.recorded = frozenset(recording)
         result.relies_on = frozenset(one for one in self._peers.staying() if one[0] in holding | recording)
         peers = len(self._blocks.ring)
         wants_peers = peers < 2 * plan.replicas - 1 or is_another_generation(0, result.record)

@@ -222,6 +222,14 @@ class ResultReplicator(JobPart):
         """Whether a leaving peer has done all it can for its results."""
         return not self._to_hand_over and not self._schedule.handing_over
 
+    def is_held_by(self, job: str, others: Collection[NodeId]) -> bool:
+        """Whether these peers had a result's record, and all parts that are here, at our last check."""
+        result = self._schedule.results.get(job)
+        if result is None or result.recorded.isdisjoint(others):
+            return False
+        elsewhere = {attempt for node in others for attempt in result.held.get(node, ())}
+        return (self._holder.parts(job).keys() & result.attempts.keys()) <= elsewhere
+
     @property
     def to_hand_over(self) -> int:
         """How many results a leaving peer has yet to hand over."""

@@ -63,6 +63,7 @@ class ResultState:
             and "" if these are unknown.
         attempts: It maps the winning attempts to their parts. Empty parts are omitted.
         held: Each peer stored these attempts at the last check that it answered.
+        recorded: These peers had the final record at the last check.
         may_hold_more: A repair may have sent further parts to these peers since then.
         missed: These holders did not answer the last check. They may return with surplus copies.
         read_at: Another job was last known to read the result at this time.
@@ -76,6 +77,7 @@ class ResultState:
     spec_digest: str = ""
     attempts: dict[int, Part] = field(default_factory=dict)
     held: dict[NodeId, frozenset[int]] = field(default_factory=dict)
+    recorded: frozenset[NodeId] = frozenset()
     may_hold_more: frozenset[NodeId] = frozenset()
     missed: frozenset[NodeId] = frozenset()
     read_at: float = -inf
