@@ -33,8 +33,8 @@ it expires, with or without a vote.
 client may remove it earlier.
 
 *An unfetched result* (`p2p.jobs.results.waiting`) does not expire, whatever another peer says: it stays until
-it is released. Nor does a job of whose parts it consists. Other peers may have to say so (`hold`), so no job
-with kept steps expires in the first `HELD_S` after a start.
+it is released. Nor does a job of whose parts it consists. Other peers may have to say so (`hold`), so the
+kept steps that a peer finds at its start stay for at least `HELD_S`.
 
 *An expired job that is still needed* stays, for at most another `ORPHAN_S`: its ring output is due, or an
 unfinished job reads its kept steps.
@@ -151,7 +151,7 @@ class JobLifetimes:
         # Jobs whose end we know only from a peer that maintains their results.
         self._over: set[str] = set()
         self._listens_until = -inf
-        self._started_at = -inf
+        self._found_until: dict[str, float] = {}  # jobs from before the start, which a peer may yet `hold`
         self._held_until: dict[str, float] = {}
         self.leases = Leases(self._store)
         self._removals = Deadlines()
@@ -161,7 +161,6 @@ class JobLifetimes:
     def start(self, now: float) -> None:
         """Examine the data left from before the restart."""
         self._listens_until = now + LISTENS_S
-        self._started_at = now
         for job in self._store.jobs:
             if not is_file_id(job):
                 self._queue.guard(job, partial(self._restore_job, job), now)
@@ -175,6 +174,7 @@ class JobLifetimes:
             return
         stages = {stage for stage, _ in self._store.held(job)}
         self._expiry[job] = now + (BARE_SPEC_S if stages == {SPEC_STAGE} else ORPHAN_S)
+        self._found_until[job] = now + HELD_S
         self._records.load(job)
         if self._records.stored_number(job):
             self.record_arrived(job, now)
@@ -411,8 +411,8 @@ class JobLifetimes:
             if self.is_needed(job, now) and now < self._overdue_since.setdefault(job, now) + ORPHAN_S:
                 self._expiry[job] = now + NEEDED_AGAIN_S
                 continue
-            if now < self._started_at + HELD_S and _keeps_steps(self._table.plan(job)):
-                self._expiry[job] = self._started_at + HELD_S
+            if now < self._found_until.get(job, -inf) and _keeps_steps(self._table.plan(job)):
+                self._expiry[job] = self._found_until[job]
                 continue
             end = self.own_end(job)
             if end is not None and self._waits_for_good(job, now):
@@ -453,6 +453,7 @@ class JobLifetimes:
         self._over.discard(job)
         self._overdue_since.pop(job, None)
         self._held_until.pop(job, None)
+        self._found_until.pop(job, None)
         self.leases.forget(job)
         if is_over:
             self._table.are_gone([job])
