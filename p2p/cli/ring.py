@@ -33,8 +33,11 @@ from p2p.cli.options import (
 )
 
 if TYPE_CHECKING:
-    from membership.view import Member
+    from collections.abc import Sequence
+
+    from membership.view import Member, NodeId
     from p2p.messages.ring import Happened, Story
+    from p2p.transport.keys import KeySet
 
 __all__ = ["members", "monitor", "peer", "scrub", "swarm", "where", "why"]
 
@@ -198,8 +201,18 @@ def peer(lifeline: int | None, die_with_parent: bool, silent_when_ready: bool, *
     )
     declare_no_locks()
     return run_peer(
-        config, lifeline=lifeline, die_with_parent=die_with_parent, is_silent_when_ready=silent_when_ready
+        config,
+        lifeline=lifeline,
+        die_with_parent=die_with_parent,
+        is_silent_when_ready=silent_when_ready,
+        roll_call=_roll_call,
     )
+
+
+def _roll_call(keys: KeySet, addresses: Sequence[str]) -> list[NodeId]:
+    from p2p.client.roll_call import answering_peers  # a peer starts faster without the client
+
+    return answering_peers(keys, addresses)
 
 
 @click.command(cls=Command)

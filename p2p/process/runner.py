@@ -59,7 +59,7 @@ from p2p.process.config import SAFE, PeerConfig
 from p2p.process.deliveries import DeliveryService
 from p2p.process.key_file import KeyFile
 from p2p.process.known_peers import KnownPeers, known_peers
-from p2p.process.last_copies import may_hold_last_copy
+from p2p.process.last_copies import RollCall, may_hold_last_copy
 from p2p.process.late_seeds import LateSeeds
 from p2p.process.logs import peer_logger
 from p2p.process.machine_load import MachineLoad
@@ -96,6 +96,7 @@ def run_peer(
     lifeline: int | None = None,
     die_with_parent: bool = False,
     is_silent_when_ready: bool = False,
+    roll_call: RollCall = lambda _keys, _addresses: [],
 ) -> int:
     """Run a peer until it is told to stop.
 
@@ -103,6 +104,7 @@ def run_peer(
         lifeline: This descriptor reaches its end when the process that started us is gone. We then stop.
         die_with_parent: If true, the kernel kills us when the thread that started us ends.
         is_silent_when_ready: If true, only the reason for a failed start goes to stderr.
+        roll_call: A peer without `--data` asks it at its end whose copies it can count on.
 
     Returns:
         The exit code.
@@ -213,7 +215,9 @@ def run_peer(
             return not received and (lifeline is None or not _has_ended(lifeline))
 
         peer.run(time.monotonic, wanted, waited_s, wakeup.drain)
-        if config.is_unnamed and not may_hold_last_copy(jobs.parts, sockets.keys, time.monotonic()):
+        if config.is_unnamed and not may_hold_last_copy(
+            jobs.parts, sockets.keys, roll_call, time.monotonic()
+        ):
             mark_disposable(directory.path)
         if reason := peer.cut_off(time.monotonic()):
             logger.error(reason)

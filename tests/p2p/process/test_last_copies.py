@@ -5,14 +5,13 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
-from unittest.mock import MagicMock
 
 import pytest
 
 from mapreduce.packing.specs.spec import RingCache
+from membership.view import NodeId
 from p2p.files.catalogue import CACHES, INPUTS
 from p2p.messages.results import Released
-from p2p.process import last_copies
 from p2p.process.last_copies import may_hold_last_copy
 from tests.p2p.jobs.results.test_result_replicator import JOB, Ended
 from tests.p2p.memory_swarm import KEYS, MemorySwarm
@@ -35,11 +34,8 @@ def ring(tmp_path: Path) -> Iterator[MemorySwarm]:
 
 def keeps_folder(ring: MemorySwarm, name: str, answering: str = "") -> bool:
     """Each letter of `answering` names a peer that still answers."""
-    client = MagicMock()
-    client.return_value.__enter__().gather.return_value = [None, *(MagicMock(me=one) for one in answering)]
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(last_copies, "Client", client)
-        return may_hold_last_copy(ring.nodes[name].engine.parts, KEYS, ring.now)
+    answers = list(map(NodeId, answering))
+    return may_hold_last_copy(ring.nodes[name].engine.parts, KEYS, lambda *_: answers, ring.now)
 
 
 @pytest.mark.parametrize(("name", "is_kept"), [("a.txt", True), (f"{CACHES}a", True), (f"{INPUTS}a", False)])
