@@ -161,8 +161,8 @@ def _remove_if_disposable(folder: Path) -> bool:
 def _has_data(directory: Path) -> bool:
     """Whether a data directory has a name, a cache's log, or a segment that no client can send again."""
     segments = [name for name in names_in(str(directory / "segments")) if not name.startswith(".")]
-    has_segments = not all(map(is_blob, segments))
-    return has_segments or any(names_in(str(directory / name)) for name in ("names", "spools"))
+    has_names = any(name.endswith((".name", ".suspect")) for name in names_in(str(directory / "names")))
+    return has_names or not all(map(is_blob, segments)) or bool(names_in(str(directory / "spools")))
 
 
 def _tell(folder: Path, which: str) -> None:

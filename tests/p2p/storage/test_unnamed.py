@@ -61,7 +61,7 @@ def test_a_mark_does_not_cover_the_data_of_a_later_start() -> None:
     assert folder.is_dir()
 
 
-@pytest.mark.parametrize("stored", ["segments/" + "1" * 32, "names/a", "spools/a"])
+@pytest.mark.parametrize("stored", ["segments/" + "1" * 32, "names/a.name", "spools/a"])
 def test_after_a_crash_the_next_peer_on_the_port_begins_empty_and_tells_of_the_folder(
     stored: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -76,7 +76,7 @@ def test_after_a_crash_the_next_peer_on_the_port_begins_empty_and_tells_of_the_f
 
 
 def test_after_a_crash_the_next_peer_removes_a_folder_that_has_only_uploads() -> None:
-    left = left_by_crash(f"segments/{BLOB_MARK}0")
+    left = left_by_crash(f"segments/{BLOB_MARK}0", "names/voters.json")
     review_earlier(PORT + 1)
     assert not left.exists()
 
