@@ -54,7 +54,7 @@ def build(block: int, edges: Iterable[tuple[int, int, str]]) -> Iterator[tuple[i
     outgoing: list[dict[tuple[str, str], None]] = [{} for _ in range(BLOCKS)]
     incoming: list[dict[tuple[str, str], None]] = [{} for _ in range(BLOCKS)]
     for start, end, nodes in edges:
-        ends = iter(nodes.split("\n" if "\n" in nodes else None))  # mappers of 0.1.0 use spaces
+        ends = iter(nodes.split("\n"))
         some = dict.fromkeys(zip(ends, ends, strict=True))
         if start == block:
             outgoing[end].update(some)

@@ -160,13 +160,6 @@ class BroadcastJoin:
         JobDefinitionError: the arguments make no join.
     """
 
-    # For the pickles of release 0.3.
-    _is_wrapped: bool | None = None
-    _label = ""
-    _filled: Names = ()
-    _is_from_csv = False
-    hidden_readers: tuple[Any, ...] = ()
-
     def __init__(
         self,
         side_files: Sequence[str],

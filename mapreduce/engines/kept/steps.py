@@ -344,6 +344,3 @@ def _reading(job: PlannedJob, name: str, keep_id: str) -> PlannedStep:
         reader=next((one for one in readers if type(one) is Csv), None),
         keep=Keep(id=keep_id, is_done=True, definitions=row_classes(steps)),  # later tasks need them too
     )
-
-
-_KeptRows = KeptRows  # stored jobs of 0.10.0 and earlier name it here

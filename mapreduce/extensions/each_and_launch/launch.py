@@ -106,24 +106,6 @@ class FileSaver(Protocol):
         """The script has ended, and its directory is about to be removed."""
 
 
-class _NoSaver:
-    """A `FileSaver` that saves nothing, for the launches of clients before 0.5."""
-
-    losses = ""
-
-    def end_lost_pools(self) -> None:
-        pass
-
-    def restore(self) -> int:
-        return 0
-
-    def start(self, script: subprocess.Popen[bytes]) -> None:
-        pass
-
-    def finish(self) -> None:
-        pass
-
-
 @stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Script:
@@ -140,8 +122,7 @@ class Script:
         times_ns: It says when each file and folder of the inputs was last modified.
         private: Only their owner may read these files and folders of the inputs.
         share: The next life finds these paths as this one left them.
-        saver: This pickled function makes the `FileSaver`. It is pickled separately, since earlier releases
-            lack its class.
+        saver: This pickled function makes the `FileSaver`.
     """
 
     job: str
@@ -152,9 +133,9 @@ class Script:
     modules: tuple[tuple[str, str], ...]
     folders: tuple[str, ...]
     times_ns: tuple[tuple[str, int], ...] = ()
-    private: tuple[str, ...] = field(default=(), compare=False)  # earlier releases may ignore it
+    private: tuple[str, ...] = field(default=(), compare=False)
     share: tuple[str, ...] = ()
-    saver: bytes = field(default=b"", compare=False)
+    saver: bytes = field(kw_only=True, compare=False)
 
     def __call__(self, _item: Any) -> Iterator[tuple[None, Any]]:
         while True:  # a wait is bounded, and the other life may run for days
@@ -210,8 +191,6 @@ class Script:
             saver.finish()
 
     def _saver(self, life: int, root: str, staging: str) -> FileSaver:
-        if not self.saver:
-            return _NoSaver()
         make_saver: Callable[..., FileSaver] = pickle.loads(self.saver)
         return make_saver(job=self.job, life=life, root=root, staging=staging, share=self.share)
 

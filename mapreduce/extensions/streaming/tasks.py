@@ -7,8 +7,6 @@ their input order, so lines are not counted.
 A combiner is a reducer, as in Hadoop: it runs once for each partition of a mapper's output, its lines are cut
 by the reducer's settings, and they stay in that partition.
 
-Stored jobs hold these classes, so a new field needs a default.
-
 Shell: runs the programs of a job.
 """
 

@@ -11,6 +11,5 @@
 `running`     actions: they run the jobs that a plan needs, and then the plan
 ============  ==========================================================================================
 
-The other files here run in tasks: a step's mapper is one of the `chains` of the user's `functions`. Stored
-jobs name these files.
+The other files here run in tasks: a step's mapper is one of the `chains` of the user's `functions`.
 """

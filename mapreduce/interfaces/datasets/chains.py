@@ -388,7 +388,7 @@ class Chain:
         """Return a slower mapper of single records, with which bad ones can be left out."""
         if self.has_batches or (self.reads and all(stage.call.is_ours for stage in self.stages)):
             return self
-        return RecordChain(self, self.reads in ("NAMED", "TABLES"))
+        return RecordChain(self)
 
     @property
     def side_readers(self) -> tuple[Any, ...]:
@@ -453,10 +453,9 @@ class Chain:
 @stored_by_name()
 @dataclass(frozen=True, slots=True)
 class RecordChain:
-    """Passes one record through a chain. `reads_columns` has no effect, but stored jobs hold it."""
+    """Passes one record through a chain."""
 
     chain: Chain
-    reads_columns: bool = False
 
     names_rows: ClassVar[bool] = True
     part_batches: ClassVar[Any] = staticmethod(Chain.part_batches)

@@ -1,7 +1,7 @@
 """Replaces the columns that `partition_by` names with the name of each row's folder, such as `day=1`.
 
 This is a dataset's last function, so it sees Python values before they become columns: the folder of 1 does
-not depend on whether the same task also has 1.5. Stored jobs name its class.
+not depend on whether the same task also has 1.5.
 
 Names are escaped as by Hive's `FileUtils.escapePathName`. That leaves text beyond ASCII as it is, and so do
 we, since Hive takes each %XX for a whole character. There are three differences:

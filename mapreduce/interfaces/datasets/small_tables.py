@@ -1,4 +1,4 @@
-"""The small table of a join that the planner broadcasts; see `rules.small_sides`. Stored jobs name its class.
+"""The small table of a join that the planner broadcasts; see `rules.small_sides`.
 
 Shell: uses the running task.
 """

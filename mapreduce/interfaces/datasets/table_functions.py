@@ -2,7 +2,7 @@
 
 Each function has a twin for Python rows in `mapreduce.interfaces.datasets.verb_functions`, which defines its
 answer. The user's function still gets dicts, but only its results are used: the rows come from the table,
-with their types. Stored jobs name these classes.
+with their types.
 
 Shell: calls user code.
 """

@@ -1,7 +1,7 @@
 """The functions that tasks run for methods of `Dataset` such as `sort` and `sample`; see `verbs`.
 
 A *fold* takes the iterator over a task's rows. Where bad records are skipped, it is called for each record,
-so none relies on seeing a whole task. Reducers yield `(None, row)`. Stored jobs name these classes.
+so none relies on seeing a whole task. Reducers yield `(None, row)`.
 
 Shell: calls user code.
 """

@@ -32,13 +32,9 @@ Shell: looks at the modules of this process, and sets their globals.
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Mapping, Sized
-from dataclasses import dataclass, field
 from enum import Enum
-from functools import reduce
-from importlib import import_module
 from threading import local
 from typing import Any, NamedTuple
 
@@ -51,29 +47,12 @@ from mapreduce.packing.user_code.state.script_code import replaced_by_program
 from mapreduce.packing.user_code.state.shared_memory import shared_objects
 from mapreduce.packing.user_code.state.variables import differs_from_source, variables_in
 from mapreduce.planned import PlannedJob
-from mapreduce.stored_by_name import stored_by_name
 
-__all__ = ["ChangedGlobals", "Globals", "changed_globals", "sendable"]
+__all__ = ["Globals", "changed_globals", "sendable"]
 
 MAX_OBJECT_BYTES = 16 << 20  # of a value that is no data, such as a model
 _PASS_IT = "if they need this program's value, pass it as an argument"
 _SET_IT_UP = "a mere use of it does no harm, but set it up in a module, not in the script"
-
-
-@stored_by_name()
-@dataclass(frozen=True, slots=True)
-class ChangedGlobals:
-    """The `setup` of steps that 0.3.0 has stored. It sets each (module, name, value) once in a process."""
-
-    values: tuple[tuple[str, str, Any], ...]
-    done: list[int] = field(default_factory=list, compare=False)
-
-    def __call__(self) -> None:
-        if os.getpid() not in self.done:
-            for module, name, value in self.values:
-                *holders, last = name.split(".")
-                setattr(reduce(getattr, holders, import_module(module)), last, value)
-            self.done.append(os.getpid())
 
 
 class Globals(NamedTuple):

@@ -10,8 +10,6 @@ cloudpickle creates an empty class and then sets its attributes. This module rep
 
 Names inside quoted annotations do not travel, so `get_type_hints` cannot resolve them on a worker.
 
-Stored pickles name `_struct` and `_fill`, so these keep their names and parameters.
-
 Shell: looks at the modules of this process.
 """
 

@@ -21,7 +21,7 @@ _LARGE = b"ringreduce.large"
 def note_of(large: Collection[str], shuffled: Sequence[str]) -> pa.Table:
     """Return a table without rows that names the `large` columns.
 
-    It has the `shuffled` columns without types, so it changes nothing in a reduce task of 0.9.0.
+    It has the `shuffled` columns without types.
     """
     first, *others = (pa.field(name, pa.null()) for name in shuffled)
     return empty_table(pa.schema([first.with_metadata({_LARGE: msgpack.packb(sorted(large))}), *others]))

@@ -45,7 +45,7 @@ __all__ = [
     "widened_columns",
 ]
 
-# This is metadata of a survey's schema, because clients of 0.9.0 expect a survey to have three items.
+# This is metadata of a survey's schema.
 _LARGE = b"ringreduce.large"
 
 

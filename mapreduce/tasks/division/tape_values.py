@@ -199,7 +199,7 @@ def _plain_base(kind: type) -> type | None:
     return base if base in _CONTENTS else None
 
 
-# Caches hold the names of these two functions for good.
+# Caches name these two functions; see `mapreduce.tasks.caching.stored_names`.
 def _built(kind: type, base: Any, content: Any) -> Any:
     if base is object:
         return object.__new__(kind)

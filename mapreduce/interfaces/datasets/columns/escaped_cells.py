@@ -1,9 +1,7 @@
 """Keeps the cells of a CSV output as they are, when a job reads that output and writes it back.
 
 The writer puts an apostrophe before a formula, also if it has one (`mapreduce.records.outputs.cells`), and no
-reader removes it. So such a job first takes away the one that the writer will add.
-Stored jobs name this class.
-"""
+reader removes it. So such a job first takes away the one that the writer will add."""
 
 from __future__ import annotations
 

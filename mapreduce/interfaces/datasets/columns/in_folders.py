@@ -2,8 +2,6 @@
 
 A program may compare or write whole rows, so these columns come only if it asks for one: in the reader's
 options, or by naming it in a verb. They are added by the first function of the step that reads the files.
-Stored jobs name this class.
-
 Shell: reads the running task's file name.
 """
 

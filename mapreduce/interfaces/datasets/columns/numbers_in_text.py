@@ -7,7 +7,7 @@ One `09` or `+1250000` keeps a column text, because a number would change a code
 * `sort`, and any comparison of fields such as `$9.00`, keep the order of text, and warn.
 * Behind a function or a join the column may have any name. So the tasks warn if they compare a number's text.
 
-Declared text is left alone. Stored jobs name these classes.
+Declared text is left alone.
 
 Shell: warns.
 """

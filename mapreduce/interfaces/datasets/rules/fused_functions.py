@@ -79,7 +79,7 @@ def _can_follow(job: PlannedJob, name: str, later: str, facts: Facts, *, is_join
 
 
 def has_plain_functions(step: PlannedStep, *, is_join: bool) -> bool:
-    """Whether a step's functions are plain, with small work. `tools.release.compat` replaces it by name."""
+    """Whether a step's functions are plain, with small work."""
     return verdict_of(step).work <= small_work(is_join=is_join)
 
 

@@ -34,8 +34,6 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 from mapreduce.interfaces.datasets.partition_by import FolderOfRow, declared_types, partition_columns
 from mapreduce.interfaces.datasets.running import actions, table_readings
 from mapreduce.interfaces.datasets.running.csv_layouts import (
-    CsvLines,
-    Layout,
     agree_on_columns,
     takes_drafts,
     with_one_layout,
@@ -73,8 +71,7 @@ from mapreduce.records.outputs.styles import (
     style_of,
 )
 
-# Jobs of 0.11 and 0.12 look the methods of the two classes up in this module.
-__all__ = ["CsvLines", "Layout", "write", "write_as", "write_files"]
+__all__ = ["write", "write_as", "write_files"]
 
 _FORMAT_OF_ENDING = {".parquet": "parquet", ".csv": CSV_HEADER}
 

@@ -193,7 +193,6 @@ def _packed_rows(shares: int, marks_task: bool, rows: Iterator[object]) -> Itera
 
 
 def _packed_result(row: object) -> Dealt:
-    """Stored jobs name it."""
     return _packed(task._origin, row, "")
 
 

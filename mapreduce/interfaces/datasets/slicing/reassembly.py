@@ -5,8 +5,8 @@ The step becomes two, with a shuffle between them that has one partition for eac
     NAME-slices    a task for each slice    runs the functions of single rows
     NAME           a task for each split    runs the folds, and the rest of the original step
 
-The second has the tasks and rows that the original would have had. Plans and stored jobs call this the "join
-of slices". It has nothing to do with a join of tables.
+The second has the tasks and rows that the original would have had. Plans call this the "join of slices".
+It has nothing to do with a join of tables.
 
 Shell: reads a session's options.
 """

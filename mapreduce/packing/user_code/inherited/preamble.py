@@ -1,8 +1,7 @@
 """Puts a `ScriptSetup` in front of a job's pickle, so that it goes wherever the job goes.
 
 The preamble consists of pickle instructions that push the setup as bytes and pop it. So the whole is still
-the job's pickle, and the setup can be read without unpickling. In stored jobs of 0.5, instructions follow
-that execute code for still older workers; `without_setup` drops them too.
+the job's pickle, and the setup can be read without unpickling.
 
 Each byte of text has its high bit set. The names in a job's pickle decide which modules travel, and neither
 an argument nor the name of a logger may send one.
@@ -32,9 +31,6 @@ _START = pickle.PROTO + b"\x05" + pickle.BININT1 + bytes([FORMAT]) + pickle.POP
 _BYTES_HEADER = struct.Struct("<cI")
 _SETUP_AT = len(_START) + _BYTES_HEADER.size
 _FLIP_HIGH_BIT = bytes(byte ^ 0x80 for byte in range(256))
-_EXEC_START = pickle.GLOBAL + b"builtins\nexec\n"
-# Hidden text cannot contain this, since half of the table's bytes lack the high bit.
-_EXEC_END = _FLIP_HIGH_BIT + b"\x86R}\x86R0"
 
 
 def with_setup(pickled_job: bytes) -> bytes:
@@ -59,7 +55,7 @@ def with_setup(pickled_job: bytes) -> bytes:
 
 
 def setup_in(pickled_job: bytes) -> ScriptSetup | None:
-    """Return the setup in front of a job; None if a command or another release has packed it."""
+    """Return the setup in front of a job; None if a command has packed it."""
     if not pickled_job.startswith(_START):
         return None
     argv, filters, logging, *_ = _fields_in(pickled_job)
@@ -82,10 +78,6 @@ def shared_in(pickled_job: bytes) -> SharedPaths | None:
             return SharedPaths(
                 root, tuple(paths), umask, tuple(patterns), same_path, project_name, pairs, home, *of_readonly
             )
-        case [root, paths, umask, patterns, same_path]:
-            return SharedPaths(root, tuple(paths), umask, tuple(patterns), same_path)
-        case [root, paths, *umask]:
-            return SharedPaths(root, tuple(paths), *umask)
         case _:
             return None
 
@@ -112,7 +104,4 @@ def without_setup(pickled_job: bytes) -> bytes:
     """Undo `with_setup`. Nothing is unpickled, and any other bytes are returned as they are."""
     if not pickled_job.startswith(_START) or len(pickled_job) < _SETUP_AT:
         return pickled_job
-    job = pickled_job[_end_of_setup(pickled_job) + len(pickle.POP) :]
-    if job.startswith(_EXEC_START):
-        job = job.partition(_EXEC_END)[2]
-    return job or pickled_job
+    return pickled_job[_end_of_setup(pickled_job) + len(pickle.POP) :] or pickled_job

@@ -6,8 +6,6 @@ import pickle
 
 import ringreduce as rr
 
-from mapreduce.engines.kept.kept_rows import KeptRows
-
 
 def test_a_worker_opens_a_completed_step_without_importing_the_planning_of_reuse() -> None:
     with rr.session(inline=True) as session:
@@ -15,7 +13,3 @@ def test_a_worker_opens_a_completed_step_without_importing_the_planning_of_reuse
         rows.count()
         (keep_id,) = session.kept._kept
         assert b"kept.steps" not in pickle.dumps(session.kept.step(keep_id))
-
-
-def test_the_name_in_stored_jobs_still_opens() -> None:
-    assert pickle.loads(b"cmapreduce.engines.kept.steps\n_KeptRows\n.") is KeptRows

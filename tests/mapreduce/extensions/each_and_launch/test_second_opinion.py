@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pickle
 import socket
 from contextlib import nullcontext
 from pathlib import Path
@@ -41,9 +42,16 @@ def end_of_command(command: str) -> Any:
     return last[0]
 
 
+class NoSaver:
+    losses = ""
+
+    def __init__(self, **_: object) -> None:
+        self.end_lost_pools = self.restore = self.start = self.finish = lambda *_: 0
+
+
 def exit_code_of_script(text: str) -> Any:
     Path("script.py").write_text(text)
-    script = Script("job", ("script.py",), ("script.py",), (), (), (), ())
+    script = Script("job", ("script.py",), ("script.py",), (), (), (), (), saver=pickle.dumps(NoSaver))
     return next(row[1] for _, row in list(script(0)) if row[0] == "exit")
 
 
