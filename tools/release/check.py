@@ -20,14 +20,14 @@ import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
-from tools.release.compat.releases import COMMITS, PREVIOUS
+from tools.release.compat.releases import PREVIOUS_COMMIT
 from tools.release.environments import ROOT
 
 LOGS = ROOT / "build" / "release"
 _PYTHON = (sys.executable, "-m")
 _PYTEST = (*_PYTHON, "pytest", "-q", "-n", "2", "--dist", "loadfile", "--durations", "20")
 # It uses one core, and fails by itself before 20 minutes have passed.
-_MUTANTS = ("mutants", "--since", COMMITS[PREVIOUS], "--strict", "--count", "40")
+_MUTANTS = ("mutants", "--since", PREVIOUS_COMMIT, "--strict", "--count", "40")
 # These depend on the C API, frames, forks or audit events, or show whole jobs. The gate has the others.
 _ON_NEWEST_PYTHON = (
     "tests/mapreduce/engines/kept",
@@ -49,7 +49,6 @@ _ON_NEWEST_PYTHON = (
 PARTS: Mapping[str, Sequence[str]] = {
     "gate": ("bash", ".ci/run"),
     "tests": (*_PYTEST, "-m", "slow and not gate and not thorough"),
-    "answers": (*_PYTHON, "tools.release.compat", "answers"),
     "mutants": (*_PYTHON, "tools.simulation", *_MUTANTS),
     "packages": (*_PYTHON, "tools.release"),
     "newest": ("bash", ".ci/newest-python", "-m", "not slow or gate", *_ON_NEWEST_PYTHON),
@@ -61,8 +60,6 @@ PARTS: Mapping[str, Sequence[str]] = {
     "races": (*_PYTHON, "tools.checks.shares", "races"),
     "arm": (*_PYTHON, "tools.checks.arm"),
     "chaos": (*_PYTHON, "tools.chaos", "ci"),
-    "upgrade": (*_PYTHON, "tools.release.compat", "upgrade"),
-    "fields": (*_PYTHON, "tools.release.compat", "fields", "--together"),
     "mac": (*_PYTHON, "tools.checks.mac"),
 }
 

@@ -434,7 +434,3 @@ def test_every_example_is_listed_and_every_listed_example_has_a_job_and_its_comm
 def test_pagerank_keeps_a_quoted_name_with_a_tab_whole(tmp_path: Path) -> None:
     (path := tmp_path / "edges").write_text('"a\tb"\t"c\td"\n')
     assert sorted(node for node, _ in run(pagerank.job(rounds=1), [path])) == ["a\tb", "c\td"]
-
-
-def test_pagerank_reads_map_output_that_is_separated_by_spaces() -> None:
-    assert list(pagerank.build(0, [(0, 0, "a b")])) == list(pagerank.build(0, [(0, 0, "a\nb")]))

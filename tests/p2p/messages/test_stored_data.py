@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import json
-import sys
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
 from mapreduce.engines.kept import uses
-from mapreduce.plan import Split
 from mapreduce.records.outputs.partial_output import is_partial_output
-from mapreduce.tasks.division.tape_files import TapeReader
-from mapreduce.tasks.division.tape_values import opened
 from membership.features import RELEASE
 from p2p.cli import cli
 from p2p.client.user_files import disks as mounts
@@ -21,17 +17,14 @@ from p2p.extensions.each_and_launch.client.elsewhere import other_changes
 from p2p.files.name_files import NameFiles
 from p2p.messages.leader_worker import PAGED_FORMAT, unpack_record
 from p2p.messages.stored import format_of
-from p2p.storage.segments import read_header
 from p2p.storage.store import Store
 from tools.release.compat import (
     sample_access,
     sample_calls,
-    sample_divided,
     sample_edits,
     sample_fallbacks,
     sample_outputs,
     sample_singles,
-    sample_slow_rows,
     sample_suspects,
     sample_trash,
     sample_values,
@@ -39,13 +32,11 @@ from tools.release.compat import (
 from tools.release.compat.opening import environment, missing, unpack
 from tools.release.compat.releases import SAMPLES, numbers_of, recorded
 from tools.release.compat.sample_formats import (
-    TAPE_STAGE,
     absent_formats,
     absent_formats_of_0_11,
     absent_formats_of_0_12,
     absent_formats_of_0_13,
     absent_formats_of_0_14,
-    keeps_holes,
 )
 
 ROOT = Path(__file__).parents[3]
@@ -74,7 +65,7 @@ def singles(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
 
 @pytest.fixture(params=WITH_CALLS, ids=lambda path: path.name)
 def calls(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The unpacked caches and saves, at a time soon after their recording."""
+    """The unpacked caches, at a time soon after their recording."""
     sample_calls.unpack(request.param, tmp_path)
     for name, value in environment(tmp_path, ROOT).items():
         monkeypatch.setenv(name, value)
@@ -92,7 +83,7 @@ def edits(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 
 @pytest.fixture(params=WITH_FALLBACKS, ids=lambda path: path.name)
 def fallbacks(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The unpacked notes, sentinels and fallback, at a time soon after their recording."""
+    """The unpacked notes and sentinels, at a time soon after their recording."""
     sample_fallbacks.unpack(request.param, tmp_path)
     for name, value in environment(tmp_path, ROOT).items():
         monkeypatch.setenv(name, value)
@@ -104,8 +95,6 @@ def test_the_gate_opens_samples_of_the_first_release_and_of_this_one() -> None:
 
 
 def test_the_samples_of_0_10_have_each_of_its_formats(tmp_path: Path) -> None:
-    if not keeps_holes(tmp_path):
-        pytest.skip("this file system has no holes of 4 KiB")
     unpack(SAMPLES / "0.10.0", tmp_path)
     assert absent_formats(tmp_path) == []
 
@@ -138,8 +127,7 @@ def test_a_script_finds_the_results_that_a_release_has_cached(calls: Path) -> No
 
 @pytest.mark.slow
 @pytest.mark.gate
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
-def test_a_ring_repeats_no_call_that_a_release_has_cached_or_saved(calls: Path) -> None:
+def test_a_ring_repeats_no_call_that_a_release_has_cached(calls: Path) -> None:
     assert sample_calls.missing_on_ring(calls) == []
 
 
@@ -165,8 +153,7 @@ def test_a_script_finds_the_edits_that_a_release_has_accepted(edits: Path) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
-def test_a_ring_goes_on_with_the_dealt_rows_and_the_marked_anchor_of_a_release(edits: Path) -> None:
+def test_a_ring_mends_the_marked_anchor_of_a_release(edits: Path) -> None:
     assert sample_edits.missing_on_ring(edits) == []
 
 
@@ -190,29 +177,8 @@ def test_a_script_finds_the_sentinel_and_the_variable_that_a_release_has_cached(
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
-def test_a_ring_goes_on_with_the_fallback_and_lists_the_unseen_failure_of_a_release(fallbacks: Path) -> None:
+def test_a_ring_lists_the_unseen_failure_of_a_release(fallbacks: Path) -> None:
     assert sample_fallbacks.missing_on_ring(fallbacks) == []
-
-
-def test_stored_tapes_hold_the_result_or_the_input_of_each_row(
-    data: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setitem(sys.modules, "sample_slow_rows", sample_slow_rows)
-    noted = json.loads((data / "samples.json").read_text())["divided"]
-    results = {}
-    waiting = {}
-    for path in (data / sample_divided.FOLDER).glob(f"*/segments/{noted['job']}/*.seg"):
-        with path.open("rb") as file:
-            header = read_header(file)
-        if header.stage == TAPE_STAGE:
-            tape = TapeReader(Split(str(path), "", header.bytes_before, header.bytes_before + header.size))
-            results.update(pair[0] if isinstance(pair, list) else opened(pair) for _, pair in tape.entries())
-            waiting |= {number: row for number, _, _, row in tape.rows(0, sample_divided.ROWS)}
-    assert results.keys() >= set(noted["taped"])
-    assert results == {row: sample_slow_rows.Square(row * row, is_recorded=True) for row in results}
-    assert waiting == {row: str(row) for row in waiting}
-    assert sorted(results | waiting) == list(range(sample_divided.ROWS))
 
 
 def test_interrupted_outputs_are_completed_and_tables_keep_their_types(data: Path) -> None:
@@ -286,7 +252,6 @@ def test_the_trash_of_a_release_waits_for_its_disk(
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(sys.version_info[:2] != (3, 11), reason="stored jobs need the Python that packed them")
 @pytest.mark.parametrize(
     "release",
     [pytest.param(path, marks=pytest.mark.gate if path in OLDEST_AND_NEWEST else ()) for path in RELEASES],

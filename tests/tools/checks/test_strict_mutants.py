@@ -15,7 +15,7 @@ from tools.checks.mutation.sample import SURVIVORS, Survivor, keyed_slips, recor
 from tools.checks.mutation.strict import files_to_run, summary
 from tools.checks.mutation.trial import Verdict
 from tools.release.check import PARTS
-from tools.release.compat.releases import COMMITS, PREVIOUS
+from tools.release.compat.releases import PREVIOUS_COMMIT
 from tools.simulation import command as simulate
 
 ROOM = "membership/room.py"
@@ -142,7 +142,7 @@ def test_each_recorded_survivor_can_still_be_planted() -> None:
 
 def test_the_release_check_plants_bugs_since_the_last_release_for_less_than_20_minutes() -> None:
     parsed = simulate._parser().parse_args(PARTS["mutants"][3:])
-    assert (parsed.since, parsed.strict) == (COMMITS[PREVIOUS], True)
+    assert (parsed.since, parsed.strict) == (PREVIOUS_COMMIT, True)
     assert parsed.limit_s < 20 * 60
 
 

@@ -1,4 +1,4 @@
-"""The comparison with earlier releases flags a program that has become worse, and no other."""
+"""The comparison with the last release flags a program that has become worse, and no other."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tools.release.compat.ordinary import baselines, command
+from tools.release.compat.ordinary import baselines, command, judging
 from tools.release.compat.ordinary.judging import Figures, complaints
 from tools.release.compat.ordinary.measuring import measure, sources_of
 from tools.release.compat.ordinary.programs import PROGRAMS
@@ -30,56 +30,33 @@ WRONG = Figures(problem="wrong answer: 1, not 2")
         (WRONG, [WRONG.problem]),
     ],
 )
-def test_each_figure_is_held_to_the_best_right_release(new: Figures, expected: list[str]) -> None:
-    earlier = {"0.9.0": WRONG, "0.10.0": BEFORE, "0.11.0": Figures(calls=900, cpu_s=9, longest_s=9)}
-    assert complaints(SLEEPS, 12, new, earlier) == expected
+def test_each_figure_is_held_to_the_last_release(new: Figures, expected: list[str]) -> None:
+    assert complaints(SLEEPS, 12, new, BEFORE) == expected
 
 
-def test_a_program_must_be_right_even_if_no_release_was() -> None:
-    assert complaints(SLEEPS, 2, WRONG, {"0.10.0": WRONG})
-    assert not complaints(SLEEPS, 2, BEFORE, {"0.10.0": WRONG})
+def test_a_program_must_be_right_even_if_the_last_release_was_not() -> None:
+    assert complaints(SLEEPS, 2, WRONG, WRONG)
+    assert not complaints(SLEEPS, 2, BEFORE, WRONG)
 
 
 def test_only_a_sleeping_function_may_spend_time_on_further_workers() -> None:
     spread = replace(COSTLY, workers=12)
-    assert not complaints(SLEEPS, 12, spread, {"0.10.0": BEFORE})
-    assert complaints(SLEEPS, 12, spread, {"0.10.0": replace(BEFORE, workers=12)})
-    assert complaints(replace(SLEEPS, computes=True), 12, spread, {"0.10.0": BEFORE})
+    assert not complaints(SLEEPS, 12, spread, BEFORE)
+    assert complaints(SLEEPS, 12, spread, replace(BEFORE, workers=12))
+    assert complaints(replace(SLEEPS, computes=True), 12, spread, BEFORE)
 
 
-def test_an_unsafe_division_sets_no_standard() -> None:
-    program = replace(SLEEPS, whole_on=(2,))
-    whole = replace(BEFORE, longest_s=4.0)
-    earlier = {"0.10.0": whole, "0.11.0": BEFORE}
-    assert not complaints(program, 2, whole, earlier)
-    assert complaints(program, 12, whole, earlier)
-    assert complaints(program, 2, replace(whole, longest_s=7.0), earlier)
-
-
-@pytest.mark.parametrize("speed", [1, 10])
-def test_an_accepted_cost_passes_on_any_machine_and_a_higher_one_fails(speed: int) -> None:
-    def is_worse(cpu_s: float, slots: int = 12, release: str = "0.11.0") -> bool:
-        earlier = {release: Figures(cpu_s=20 / speed)}
-        return bool(complaints(PROGRAMS["match_after_join"], slots, Figures(cpu_s=cpu_s / speed), earlier))
-
-    assert not is_worse(36)
-    assert is_worse(55)
-    assert is_worse(36, slots=2)
-    assert is_worse(36, release="0.12.0")
-
-
-def test_an_accepted_cost_excuses_no_other_figure() -> None:
-    program = PROGRAMS["few_long_calls"]
-    earlier = {"0.11.0": Figures(calls=4, cpu_s=1.0, longest_s=0.8)}
-    accepted = Figures(calls=4, cpu_s=1.0, longest_s=1.6)
-    assert not complaints(program, 2, accepted, earlier)
-    for worse in ({"calls": 5}, {"cpu_s": 2.0}, {"longest_s": 3.2}):
-        assert complaints(program, 2, replace(accepted, **worse), earlier)
+def test_an_accepted_cost_passes_and_excuses_nothing_else(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(judging._ACCEPTED, (SLEEPS.name, 2), judging._Factors(cpu=2.0))
+    assert not complaints(SLEEPS, 2, COSTLY, BEFORE)
+    assert complaints(SLEEPS, 12, COSTLY, BEFORE)
+    for worse in ({"calls": 111}, {"cpu_s": 6.1}, {"longest_s": 0.8}):
+        assert complaints(SLEEPS, 2, replace(COSTLY, **worse), BEFORE)
 
 
 def test_a_program_of_failing_calls_is_judged_by_its_answer_alone() -> None:
-    assert not complaints(PROGRAMS["model_crashes"], 1, COSTLY, {"0.11.0": BEFORE})
-    assert complaints(PROGRAMS["model_crashes"], 1, WRONG, {"0.11.0": BEFORE})
+    assert not complaints(PROGRAMS["model_crashes"], 1, COSTLY, BEFORE)
+    assert complaints(PROGRAMS["model_crashes"], 1, WRONG, BEFORE)
 
 
 @pytest.fixture

@@ -7,7 +7,6 @@ Use:
     python -m tools.chaos rot --rounds 3
     python -m tools.chaos zombies --rounds 5
     python -m tools.chaos hostile --ways segfault,gigabyte
-    python -m tools.chaos upgrade --peers 5 --jobs 20
     python -m tools.chaos load --jobs 500 --kills 2
     python -m tools.chaos loops --ways leader-during,all-before
     python -m tools.chaos churn --runs 20 --plot churn.png
@@ -156,17 +155,6 @@ def _hostile(arguments: Sequence[str], directory: Path, tell: Callable[[object],
         return _told((hostilities.run(way) for way in ways * rounds), tell)
 
 
-def _upgrade(arguments: Sequence[str], directory: Path, tell: Callable[[object], None]) -> int:
-    from tools.release.compat.upgrade import check_upgrade
-
-    parser = _parser("upgrade")
-    parser.add_argument("--peers", type=count, default=5, metavar="N", help="how many (5)")
-    parser.add_argument("--jobs", type=count, default=20, metavar="N", help="run so many jobs, at least (20)")
-    parser.add_argument("--lanes", type=count, default=2, metavar="N", help="jobs at the same time (2)")
-    given = parser.parse_args(arguments)
-    return check_upgrade(directory, tell, peers=given.peers, jobs=given.jobs, lanes=given.lanes)
-
-
 def _load(arguments: Sequence[str], directory: Path, tell: Callable[[object], None]) -> int:
     from tools.chaos.drills.load import Load
 
@@ -268,7 +256,6 @@ DRILLS = {
     "machines": Drill(text="peers that share no files lose or gain a machine; needs root", run=_machines),
     "networks": Drill(text="separate machines with slow links or a closed port; needs root", run=_networks),
     "table": Drill(text="every way in under every fault, on separate machines; needs root", run=_table),
-    "upgrade": Drill(text="peers of the previous release are upgraded while jobs run", run=_upgrade),
 }
 
 

@@ -1,9 +1,7 @@
 """Start peers on a copy of stored data, and look whether all of it is there.
 
-`python tools/release/compat/opening.py DIRECTORY [NAME]` does so with the release that it finds.  DIRECTORY
-holds the data of three peers, their keys, and `samples.json`, which says what must be found.  With a NAME the
-peers also store a file and run a job, which must be found from then on.  Prints what is missing; the exit
-code is 1 if anything is.
+The copy holds the data of three peers, their keys, and `samples.json`, which says what must be found. A job
+that an earlier release has left unfinished must fail, and say why.
 """
 
 from __future__ import annotations
@@ -16,9 +14,14 @@ import tarfile
 import tempfile
 import time
 from collections import Counter
-from importlib import import_module
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
+
+from membership.features import LEVEL
+from p2p import Swarm
+from p2p.client.local_peers import LocalPeers
 
 LIMIT_S = 60.0
 CLOCK = Path(__file__).with_name("clock")
@@ -55,16 +58,39 @@ def names_of_users(swarm: Any) -> list[str]:
     return [row.name for row in swarm.ls() if not row.name.startswith((".inputs/", ".launches/"))]
 
 
-def missing(directory: Path, new: str = "") -> list[str]:
-    """Start peers on a directory; return what is not there of what `samples.json` names.
+class Peer(NamedTuple):
+    """A running peer of the samples, and the folder of its keys."""
 
-    Args:
-        directory: the peers' data, which change.
-        new: a name under which they store something more, which `samples.json` names from then on.
-    """
-    from p2p import Swarm
-    from p2p.client.local_peers import LocalPeers
+    address: str
+    keys: Path
 
+    def not_failed(self, *jobs: str) -> list[str]:
+        """Attach to unfinished jobs of an earlier release, and return those that do not fail for that."""
+        found = []
+        for job in jobs:
+            words = ["attach", job, "--peer", self.address, "--keys", str(self.keys)]
+            command = [sys.executable, "-m", "p2p", *words]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+            if done.returncode != 1 or "release" not in done.stderr:
+                found.append(f"the failure of job {job}: exit code {done.returncode}, {done.stderr}")
+        return found
+
+
+@contextmanager
+def single_peer(data: Path, keys: Path) -> Iterator[Peer]:
+    """Start the only peer of a ring on its stored data."""
+    with LocalPeers(data=data, options=["--keys", str(keys), "--slots", "1"]) as peers:
+        (peer,) = peers.start(1)
+        yield Peer(peer.address, keys)
+
+
+def is_of_earlier_level(noted: dict[str, Any]) -> bool:
+    """Return whether the unfinished jobs of some samples must fail. Those before 0.15.0 note no level."""
+    return bool(noted.get("level", 0) < LEVEL)
+
+
+def missing(directory: Path) -> list[str]:
+    """Start peers on a directory, which they change; return what is missing of what `samples.json` names."""
     found: list[str] = []
     noted = json.loads((directory / "samples.json").read_text())
     keys = directory / "keys"
@@ -78,9 +104,7 @@ def missing(directory: Path, new: str = "") -> list[str]:
             found += [
                 f"file {name}" for name, text in noted["files"].items() if swarm.get(name) != text.encode()
             ]
-            for job, result in noted["jobs"].items():
-                if dict(swarm.job(job).result(LIMIT_S)) != result:
-                    found.append(f"the result of job {job}")
+            found += _missing_of_jobs(swarm, noted, Peer(started[0].address, keys))
             if "kept" in noted:
                 found += _missing_of_datasets(directory, noted, started[0].address)
             if "launch" in noted:
@@ -104,13 +128,21 @@ def missing(directory: Path, new: str = "") -> list[str]:
                 found += sample_folders.missing(noted["folders"], started[0].address, keys)
             if "divided" in noted:
                 found += _missing_since_0_11(swarm, noted, directory)
-            if new:
-                _store_more(swarm, noted, directory, new)
-    if "sort" in noted:
-        from tools.release.compat import sample_sort
-
-        found += sample_sort.missing(directory, noted["sort"])
+    if "sort" in noted:  # its ring has a vote with pages, and a segment with a hole
+        with single_peer(directory / "sort", directory / "sort/keys") as peer:
+            found += peer.not_failed(noted["sort"])
     return found
+
+
+def _missing_of_jobs(swarm: Any, noted: dict[str, Any], peer: Peer) -> list[str]:
+    results = noted["jobs"]
+    finished, *unfinished = results
+    if "join" in noted:
+        unfinished.append(noted["join"]["job"])
+    failing = unfinished if is_of_earlier_level(noted) else []
+    ending = [finished] if failing else [finished, *unfinished]
+    wrong = [job for job in ending if dict(swarm.job(job).result(LIMIT_S)) != results[job]]
+    return [f"the result of job {job}" for job in wrong] + peer.not_failed(*failing)
 
 
 def _missing_since_0_11(swarm: Any, noted: dict[str, Any], directory: Path) -> list[str]:
@@ -151,28 +183,4 @@ def _missing_parts(swarm: Any, noted: dict[str, Any], address: str, data: Path) 
             subprocess.run([sys.executable, "-m", "p2p", *words], env=variables, timeout=LIMIT_S, check=False)
             return parts_in(output)
 
-    found = [f"the parts of job {job}" for job, parts in noted["parts"].items() if parts_of(job) != parts]
-    lines = sorted("".join(parts_of(noted["join"]["job"])).splitlines())
-    return found if lines == noted["join"]["lines"] else [*found, "the rows of a fused join"]
-
-
-def _store_more(swarm: Any, noted: dict[str, Any], directory: Path, name: str) -> None:
-
-    text = f"stored by {name}\n"
-    path = directory / "source.txt"
-    path.write_text(text, encoding="ascii")
-    swarm.put(path, name)
-    load = import_module("mapreduce.loading.finding").load  # a name that earlier releases know
-    job, code, _ = load(str(Path(__file__).with_name("sample_words.py")), {})
-    handle = swarm.submit(job, f"ring:{name}", code=code, ttl_s=30 * 24 * 3_600.0)
-    handle.wait(LIMIT_S)
-    noted["files"][name] = text
-    noted["jobs"][handle.id] = words_of(text)
-    (directory / "samples.json").write_text(json.dumps(noted), encoding="ascii")
-
-
-if __name__ == "__main__":
-    lacking = missing(Path(sys.argv[1]), *sys.argv[2:3])
-    for what in lacking:
-        print(f"missing: {what}")
-    sys.exit(bool(lacking))
+    return [f"the parts of job {job}" for job, parts in noted["parts"].items() if parts_of(job) != parts]

@@ -1,4 +1,4 @@
-"""The releases, and their code from git."""
+"""The samples of all releases, and the code of the last one."""
 
 from __future__ import annotations
 
@@ -6,27 +6,12 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tools.release.compat.later_release import ROOT
+from tools.release.environments import ROOT
 
-__all__ = ["COMMITS", "PREVIOUS", "SAMPLES", "export", "numbers_of", "recorded"]
+__all__ = ["PREVIOUS", "PREVIOUS_COMMIT", "SAMPLES", "export", "numbers_of", "recorded"]
 
-COMMITS = {
-    "0.1.0": "b7ea9ba",
-    "0.2.0": "d347ff9",
-    "0.3.0": "bb0fec6",
-    "0.4.0": "b383630",
-    "0.5.0": "64d1ec80",
-    "0.6.0": "2122eba9",
-    "0.7.0": "5e29c6e5",
-    "0.8.0": "65aa821a",
-    "0.9.0": "c6c2ab3c",
-    "0.10.0": "79a1499e",
-    "0.11.0": "ac3a9158",
-    "0.12.0": "f0f2a3e9",
-    "0.13.0": "9eba7db6",
-}
-PREVIOUS = "0.13.0"
-"""The release whose rings upgrade peer by peer."""
+PREVIOUS = "0.14.0"
+PREVIOUS_COMMIT = "1c02cefa"
 
 SAMPLES = ROOT / "tests" / "stored"
 
@@ -42,11 +27,12 @@ def recorded() -> list[Path]:
     return sorted(folders, key=lambda folder: numbers_of(folder.name))
 
 
-def export(release: str, target: Path) -> None:
-    """Write the files of a release into a new directory."""
-    commit = COMMITS[release]
-    archive = subprocess.run(["git", "archive", commit], cwd=ROOT, stdout=subprocess.PIPE, check=False)
+def export(target: Path) -> None:
+    """Write the files of the last release into a new directory."""
+    archive = subprocess.run(
+        ["git", "archive", PREVIOUS_COMMIT], cwd=ROOT, stdout=subprocess.PIPE, check=False
+    )
     if archive.returncode:
-        sys.exit(f"this clone lacks commit {commit}: run 'git fetch --unshallow'")
+        sys.exit(f"this clone lacks commit {PREVIOUS_COMMIT}: run 'git fetch --unshallow'")
     target.mkdir()
     subprocess.run(["tar", "-xf", "-"], input=archive.stdout, cwd=target, check=True)

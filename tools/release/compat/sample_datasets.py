@@ -1,12 +1,7 @@
-"""What peers and clients store since release 0.3.0: datasets, kept steps, an output on the ring, `ring.json`.
-
-`sample_peers.py` calls this for a release that has them.
-"""
+"""Datasets, kept steps, an output on the ring, and `ring.json`."""
 
 from __future__ import annotations
 
-import contextlib
-import threading
 from importlib import import_module
 from pathlib import Path
 from typing import Any
@@ -15,13 +10,12 @@ KEPT_NAME = "words"
 HOSTS = ("m1", "m2")
 
 
-def _counts(source: str | list[str]) -> Any:
-    """Count the words of files, or of a list of lines."""
-    from mapreduce import items, read
+def _counts(source: str) -> Any:
+    """Count the words of files."""
+    from mapreduce import read
 
     words = import_module("sample_words")  # beside the script, so that it travels as a file
-    lines = read(source) if isinstance(source, str) else items(source)
-    return lines.flat_map(words.mapper).group(words.reducer, partitions=2)
+    return read(source).flat_map(words.mapper).group(words.reducer, partitions=2)
 
 
 def store(swarm: Any, source: Path, data: Path) -> dict[str, Any]:
@@ -37,14 +31,3 @@ def store(swarm: Any, source: Path, data: Path) -> dict[str, Any]:
     (data / "hosts").mkdir()
     saved_ring.store(saved_ring.SavedRing(hosts=hosts, packages=["numpy"]), data / "hosts")
     return {"kept": KEPT_NAME, "hosts": list(HOSTS)}
-
-
-def begin_endless(swarm: Any, source: str | list[str]) -> None:
-    """Start a dataset of files or lines that waits while the samples are recorded."""
-    from mapreduce import session
-
-    def run() -> None:
-        with contextlib.suppress(Exception), session(on=swarm, on_message=lambda _: None):
-            _counts(source).collect()
-
-    threading.Thread(target=run, daemon=True).start()

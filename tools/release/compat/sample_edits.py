@@ -1,7 +1,7 @@
-"""What is stored since 0.13.0: a cache after an edit, dealt rows, and an anchor that gets its blocks back.
+"""What is stored since 0.13.0: a cache after an edit, and an anchor that gets its blocks back.
 
 `python tools/release/compat/sample_edits.py DIRECTORY` stores them in `edits.tar.gz`, with the script that
-has filled the cache. The ring's only peer is killed while a job calls its function for the dealt rows.
+has filled the cache.
 """
 
 from __future__ import annotations
@@ -17,15 +17,13 @@ import tempfile
 import time
 from pathlib import Path
 
-sys.path.append(str(Path(__file__).parents[3]))  # behind the release at hand
-
 from mapreduce import items
 from p2p import LocalSwarm, Swarm
-from p2p.client.local_peers import LocalPeers
+from tools.release.compat.opening import single_peer
 from tools.release.compat.sample_formats import absent_formats_of_0_13
+from tools.release.compat.sample_paid_rows import RECORDING_VARIABLE
 from tools.release.compat.sample_peers import LIMIT_S, until
-from tools.release.compat.sample_ranges import lasting_session, parts_in
-from tools.release.compat.sample_waiting_rows import RECORDING_VARIABLE, ROWS
+from tools.release.compat.sample_ranges import lasting_session
 
 ARCHIVE = "edits.tar.gz"
 SCRIPT = "sample_edited_rows.py"
@@ -37,7 +35,8 @@ def write(directory: Path) -> None:
     with tempfile.TemporaryDirectory(prefix="samples-") as name:
         top = Path(name)
         os.environ[RECORDING_VARIABLE] = name  # tasks see it
-        noted = {"recorded_at_s": int(time.time()), "text": _store_cache(top), "dealt": _store_ring(top)}
+        noted = {"recorded_at_s": int(time.time()), "text": _store_cache(top)}
+        _store_ring(top)
         (top / "samples.json").write_text(json.dumps(noted), encoding="ascii")
         if absent := absent_formats_of_0_13(top):
             raise RuntimeError(f"the samples lack {'; '.join(absent)}")
@@ -72,23 +71,14 @@ def missing_here(top: Path) -> list[str]:
 
 
 def missing_on_ring(top: Path) -> list[str]:
-    """Let the job end, read the anchor's file, and return what is wrong."""
-    job = json.loads((top / "samples.json").read_text())["dealt"]
-    keys = top / "keys"
-    with LocalPeers(data=top / "ring", options=["--keys", str(keys), "--slots", "1"]) as peers:
-        (peer,) = peers.start(1)
-        with Swarm([peer.address], keys=keys) as swarm:
-            swarm.job(job).wait(LIMIT_S)
-            until(lambda: not any(top.glob("ring/*/segments/*.linked/*.suspect")))
-            linked = swarm.get("linked/part-00000")
-        words = ["result", job, "-o", str(top / "squares"), "--peer", peer.address, "--keys", str(keys)]
-        subprocess.run([sys.executable, "-m", "p2p", *words], timeout=LIMIT_S, check=True)
-    squares = "".join(parts_in(top / "squares")).split()
-    is_found = {
-        "the dealt rows of an unfinished job": squares == [str(row * row) for row in range(ROWS)],
-        "the file of a marked anchor": linked == f"{LINE}\n".encode(),
-    }
-    return [name for name in is_found if not is_found[name]]
+    """Read the anchor's file, and return what is wrong. The samples before 0.15.0 have an unfinished job."""
+    noted = json.loads((top / "samples.json").read_text())
+    with single_peer(top / "ring", top / "keys") as peer, Swarm([peer.address], keys=peer.keys) as swarm:
+        found = peer.not_failed(noted["dealt"]) if "dealt" in noted else []
+        until(lambda: not any(top.glob("ring/*/segments/*.linked/*.suspect")))
+        if swarm.get("linked/part-00000") != f"{LINE}\n".encode():
+            found.append("the file of a marked anchor")
+    return found
 
 
 def _run_script(top: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -108,8 +98,7 @@ def _store_cache(top: Path) -> str:
     return str(text)
 
 
-def _store_ring(top: Path) -> str:
-    """Return the id of the unfinished job."""
+def _store_ring(top: Path) -> None:
     ring = top / "ring"
     ring.mkdir()
     with LocalSwarm(peers=1, slots=2, data=ring) as swarm:
@@ -117,15 +106,6 @@ def _store_ring(top: Path) -> str:
         shutil.copytree(swarm.keys_directory, top / "keys")
         with lasting_session(swarm):
             items([LINE]).write("ring:linked")
-        known = {row.job for row in swarm.jobs()}
-        variables = {**os.environ, "RINGREDUCE_PEER": peer.address, "RINGREDUCE_KEYS": str(top / "keys")}
-        script = shutil.copy(Path(__file__).with_name("sample_waiting_rows.py"), top)
-        with subprocess.Popen([sys.executable, script, "unwritten"], cwd=top, env=variables) as client:
-            try:
-                until((top / "waiting").exists)
-            finally:
-                client.kill()
-        (job,) = {row.job for row in swarm.jobs()} - known
         swarm.kill(peer.id)
     shutil.rmtree(ring / "peer-0/jobs")
     # A peer leaves this if it is killed before it has given an anchor its first block back.
@@ -133,7 +113,6 @@ def _store_ring(top: Path) -> str:
         block.unlink()
         anchor = block.name.partition("@")[2].removesuffix(".link")
         block.with_name(f"{anchor}.suspect").touch()
-    return str(job)
 
 
 if __name__ == "__main__":

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from p2p import LocalSwarm
-from p2p.client.local_peers import LocalPeers
+from tools.release.compat.opening import single_peer
 
 ARCHIVE = "names.tar.gz"
 SCRIPTS = ("sample_named_values.py", "sample_imported_names.py")
@@ -69,8 +69,7 @@ def differences(top: Path, script: str, address: str | None = None) -> list[str]
 def differences_on_ring(top: Path) -> list[str]:
     """Like `differences`, for all scripts, with only the ring's copy of each cache."""
     shutil.rmtree(top / ".ringreduce")
-    with LocalPeers(data=top / "ring", options=["--keys", str(top / "keys"), "--slots", "1"]) as peers:
-        (peer,) = peers.start(1)
+    with single_peer(top / "ring", top / "keys") as peer:
         lines = [line for script in SCRIPTS for line in differences(top, script, peer.address)]
     return [line for line in lines if not _EXPECTED_ON_RING.search(line)]
 

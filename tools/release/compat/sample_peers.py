@@ -1,13 +1,11 @@
 """Three peers store one of each: names, a finished job, one half done, votes, one forgotten on purpose, keys.
 
-`python tools/release/compat/sample_peers.py DIRECTORY` does so with the release that it finds, through what
-every release has: `LocalSwarm`.  Then it kills the peers and packs what they leave into
+`python tools/release/compat/sample_peers.py DIRECTORY` then kills the peers, and packs what they leave into
 DIRECTORY/peers.tar.gz. DIRECTORY/samples.json says what must be found there.
 """
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import shutil
@@ -16,14 +14,26 @@ import sys
 import tempfile
 import time
 from functools import partial
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-sys.path.append(str(Path(__file__).parents[3]))  # behind the release at hand
-
-from tools.release.compat import sample_datasets, sample_detached, sample_ranges, sample_urls
+from mapreduce.packing.user_code.finding import load
+from membership.features import LEVEL
+from p2p import LocalSwarm
+from tools.release.compat import (
+    sample_access,
+    sample_datasets,
+    sample_detached,
+    sample_divided,
+    sample_folders,
+    sample_hints,
+    sample_outputs,
+    sample_ranges,
+    sample_suspects,
+    sample_urls,
+)
 from tools.release.compat.opening import names_of_users, unpack, words_of
+from tools.release.compat.sample_formats import absent_formats, absent_formats_of_0_11
 from tools.release.compat.sample_launch import Launches
 
 FILES = {
@@ -32,23 +42,14 @@ FILES = {
     "words/5.txt": "wait for two\n",
 }
 REMOVED = "gone.txt"
-LEVEL_OF_0_5 = 24
-LEVEL_OF_0_8 = 27
-LEVEL_OF_0_9 = 28
-LEVEL_OF_0_10 = 29
-LEVEL_OF_0_11 = 30
 DONE_BEFORE = 4
-STAGES_OF_FUSED_JOIN = 2
 DAYS_S = 24 * 3600.0
 LIMIT_S = 60.0
 
 
 def write(target: Path) -> None:
-    """Record peers of the release at hand."""
+    """Record the peers."""
     os.environ["RINGREDUCE_SAMPLES_WAIT"] = "1"  # the peers' tasks see it
-    from membership.features import LEVEL
-    from p2p import LocalSwarm
-
     with tempfile.TemporaryDirectory(prefix="samples-") as directory:
         data = Path(directory, "data")
         source = Path(directory, "source")
@@ -57,9 +58,7 @@ def write(target: Path) -> None:
             path.parent.mkdir(parents=True, exist_ok=True)
             path.write_text(text, encoding="ascii")
         data.mkdir()
-        if LEVEL >= LEVEL_OF_0_9:
-            sample_urls.prepare(data)
-        load = import_module("mapreduce.loading.finding").load  # a name that earlier releases know
+        sample_urls.prepare(data)
         job, code, _ = load(str(Path(__file__).with_name("sample_words.py")), {})
         with LocalSwarm(peers=3, slots=1, data=data) as swarm:
             shutil.copytree(swarm.keys_directory, data / "keys")
@@ -73,31 +72,17 @@ def write(target: Path) -> None:
             submit("words/0.txt", ttl_s=1.0).wait(LIMIT_S)
             finished = submit(*[f"words/{number}.txt" for number in range(4)])
             finished.wait(LIMIT_S)
-            has_datasets = hasattr(swarm, "run_job")
-            more = sample_datasets.store(swarm, source, data) if has_datasets else {}
-            more |= _store_later_formats(LEVEL, swarm, source, data)
+            more = _store_more(swarm, source, data)
             files = {name: (swarm.get(name) or b"").decode() for name in names_of_users(swarm)}
             half = submit("words/*.txt")
             until(lambda: _done(half) >= DONE_BEFORE and len(list(data.glob("*/*/forgotten"))) == 3)
             jobs = {finished.id: words_of(*list(FILES.values())[:4]), half.id: words_of(*FILES.values())}
-            if has_datasets:
-                known = {row.job for row in swarm.jobs()}
-                sample_datasets.begin_endless(swarm, "ring:words/*.txt")
-                sample_datasets.begin_endless(swarm, "".join(FILES.values()).splitlines())
-                until(lambda: len({row.job for row in swarm.jobs()} - known) == 2)
-                jobs |= {row.job: words_of(*FILES.values()) for row in swarm.jobs() if row.job not in known}
-            if LEVEL >= LEVEL_OF_0_5:
-                with contextlib.chdir(source):  # peers find nothing at this path, so the files are sent
-                    of_blobs = swarm.submit(job, "/proc/self/cwd/words/*.txt", code=code, ttl_s=30 * DAYS_S)
-                until(lambda: any(data.glob("*/segments/b10b*")))
-                jobs[of_blobs.id] = words_of(*FILES.values())
-            if LEVEL >= LEVEL_OF_0_8:
-                more["join"] = _waiting_join(swarm, source)
             nodes = [peer.id for peer in swarm.local.peers]
             for node in nodes:
                 swarm.kill(node)
         noted = {
             "recorded_at_s": int(time.time()),
+            "level": LEVEL,
             "nodes": nodes,
             "files": files,
             "jobs": jobs,
@@ -105,40 +90,26 @@ def write(target: Path) -> None:
         }
         samples = Path(directory, "samples")
         _pack(data, noted, samples)
-        if LEVEL >= LEVEL_OF_0_10:
-            _require_formats(LEVEL, samples, Path(directory, "unpacked"))
+        _require_formats(samples, Path(directory, "unpacked"))
         shutil.copytree(samples, target, dirs_exist_ok=True)
 
 
-def _store_later_formats(level: int, swarm: Any, source: Path, data: Path) -> dict[str, Any]:
-    """Store what a release adds without keeping a slot of the three peers; return what must be found."""
-    more: dict[str, Any] = {}
-    if level >= LEVEL_OF_0_5:
-        more["launch"] = _cancelled_launch(swarm)
-    if level >= LEVEL_OF_0_8:
-        more["parts"] = sample_ranges.store(swarm, source)
-        more["detached"] = _ended_script(swarm, data)
-    if level >= LEVEL_OF_0_9:
-        from tools.release.compat import sample_hints
-
-        more["parts"] |= sample_urls.store(swarm, source, data)
-        more["hints"] = "hints"
-        sample_hints.store(data / more["hints"])
-    if level >= LEVEL_OF_0_10:
-        from tools.release.compat import sample_folders, sample_sort
-
-        more["folders"] = sample_folders.store(swarm, source)
-        more["sort"] = sample_sort.store(source, data, until)
-    if level >= LEVEL_OF_0_11:
-        from tools.release.compat import sample_access, sample_divided, sample_outputs, sample_suspects
-
-        sample_access.store(data)
-        sample_suspects.store(source, data)
-        sample_outputs.store(source, data)
-        sample_outputs.store_on_ring(swarm)
-        typed = partial(sample_outputs.first_day(source).write_parquet, **sample_outputs.BY_DAY)
-        more["folders"] |= sample_folders.finished(swarm, source / "typed", typed)
-        more["divided"] = sample_divided.store(source, data, until)
+def _store_more(swarm: Any, source: Path, data: Path) -> dict[str, Any]:
+    """Store what keeps no slot of the three peers; return what must be found."""
+    more = sample_datasets.store(swarm, source, data)
+    more["launch"] = _cancelled_launch(swarm)
+    more["parts"] = sample_ranges.store(swarm, source) | sample_urls.store(swarm, source, data)
+    more["detached"] = _ended_script(swarm, data)
+    more["hints"] = "hints"
+    sample_hints.store(data / more["hints"])
+    more["folders"] = sample_folders.store(swarm, source)
+    sample_access.store(data)
+    sample_suspects.store(source, data)
+    sample_outputs.store(source, data)
+    sample_outputs.store_on_ring(swarm)
+    typed = partial(sample_outputs.first_day(source).write_parquet, **sample_outputs.BY_DAY)
+    more["folders"] |= sample_folders.finished(swarm, source / "typed", typed)
+    more["divided"] = sample_divided.store(source, data)
     return more
 
 
@@ -152,14 +123,9 @@ def _pack(data: Path, noted: dict[str, Any], samples: Path) -> None:
     subprocess.run(command, cwd=data, check=True)
 
 
-def _require_formats(level: int, samples: Path, scratch: Path) -> None:
-    from tools.release.compat.sample_formats import absent_formats, absent_formats_of_0_11
-
+def _require_formats(samples: Path, scratch: Path) -> None:
     unpack(samples, scratch)
-    absent = absent_formats(scratch)
-    if level >= LEVEL_OF_0_11:
-        absent += absent_formats_of_0_11(scratch)
-    if absent:
+    if absent := absent_formats(scratch) + absent_formats_of_0_11(scratch):
         raise RuntimeError(f"the samples lack {'; '.join(absent)}")
 
 
@@ -175,17 +141,6 @@ def _ended_script(swarm: Any, data: Path) -> str:
     job = sample_detached.begin(data, swarm.local.peers[0].address, swarm.keys_directory)
     swarm.job(job).wait(LIMIT_S)
     return job
-
-
-def _waiting_join(swarm: Any, source: Path) -> dict[str, Any]:
-    known = {row.job for row in swarm.jobs()}
-    lines = sample_ranges.begin_join(swarm, source)
-    until(lambda: {row.job for row in swarm.jobs()} - known)
-    (job,) = {row.job for row in swarm.jobs()} - known
-    view = swarm.job(job).status()
-    if view.state.is_final or len(view.stages) != STAGES_OF_FUSED_JOIN:
-        raise RuntimeError(f"the join is not fused, or has ended: {view.stages}")
-    return {"job": job, "lines": lines}
 
 
 def _done(handle: Any) -> int:

@@ -1,6 +1,6 @@
 """The trash of a run that has deleted a folder with a file and a link, and has moved another file.
 
-Since 0.8.0 the run has also replaced a file on another disk, and has ended.
+The run has also replaced a file on another disk, and has ended.
 
 `python tools/release/compat/sample_trash.py DIRECTORY` stores it in `trash.tar.gz`, with the project as the
 run has left it. A journal holds absolute paths, so the archive has `PLACEHOLDER` in place of its own folder.
@@ -18,7 +18,6 @@ from unittest.mock import patch
 
 from mapreduce.system.sharing.copying import digest_of
 from p2p.client.trash import Trash
-from p2p.client.trash.journal import ItemKind
 from p2p.client.trash.runs import end_runs
 from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.messages.shares import Link
@@ -39,10 +38,9 @@ def write(directory: Path) -> None:
         top = Path(name).resolve()
         os.environ["XDG_STATE_HOME"] = str(top / "state")
         _displace(top / "project")
-        if hasattr(ItemKind, "DISK"):  # since 0.8.0
-            with patch("p2p.client.user_files.disks.TABLE", table_of_mounts(top)):
-                _replace_on_disk(top / "project")
-            end_runs()
+        with patch("p2p.client.user_files.disks.TABLE", table_of_mounts(top)):
+            _replace_on_disk(top / "project")
+        end_runs()
         _rewrite_paths(top, str(top), PLACEHOLDER)
         with tarfile.open(directory / ARCHIVE, "w:gz") as tar:
             for part in ("project", "state"):

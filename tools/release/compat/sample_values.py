@@ -11,11 +11,8 @@ from pathlib import Path
 import msgspec
 
 from mapreduce.engines.kept.noted_lacks import Lack, lacks_in
-from mapreduce.engines.protocol.messages import CallFailure, Failed, GrantItem
-from mapreduce.engines.protocol.outcome import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.protocol.record import JobRecord, StageRecord, Tape, TapeRows
-from mapreduce.errors import Cause
-from mapreduce.fragments import Trial
 from mapreduce.reports.traces.live import Live, unpack_live
 from mapreduce.tasks.caching import notes, projects, reads
 from mapreduce.tasks.caching.local_caches import LocalCaches
@@ -24,7 +21,6 @@ from mapreduce.tasks.caching.result_tables import write_table
 from mapreduce.tasks.noticing.notices import NO_DOTENV, Notice, parsed
 from membership.bounds import NodeId
 from membership.features import LEVEL
-from p2p.messages.inquiries import FindJobs
 from p2p.messages.jobs import AskJobs, JobRow
 from p2p.messages.leader_worker import pack_record, unpack_record
 
@@ -32,7 +28,6 @@ JOB = "ab" * 16
 PEER = NodeId("1" * 32)
 MESSAGES = (
     AskJobs(number=1, with_expired=True),
-    FindJobs(number=1, prefix="ab", with_expired=True),
     JobRow(
         job=JOB,
         name="expired",
@@ -45,17 +40,6 @@ MESSAGES = (
         members=(PEER,),
         is_fresh=False,
         is_expired=True,
-    ),
-    GrantItem(task=0, attempt=2, number=3, is_last_try=True),
-    Failed(
-        job=JOB,
-        ballot=1,
-        stage=0,
-        task=0,
-        attempt=2,
-        failure=Failure(kind="TaskFailed", message="no pickle", stated_cause=Cause.UNSTORABLE_RESULT),
-        call=CallFailure(row=7, tries=1, is_resumable=True, may_skip=False, trial=Trial.RAISED.value),
-        restart=(0.5, True),
     ),
 )
 _ROWS = TapeRows(0, 1, 2, 1, 0.5, is_last=False, is_overlapped=True)

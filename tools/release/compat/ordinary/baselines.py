@@ -1,4 +1,4 @@
-"""The interpreters of earlier releases, and their stored figures."""
+"""The interpreter of an earlier release, and its stored figures."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Baseline:
 
     Args:
         release: its number.
-        python: an interpreter that has it. Without one, it is installed from git when it is first needed.
+        python: an interpreter that has it. Without one, the last release is installed from git when needed.
         store: a folder that keeps each run's figures, until the program's script is edited.
         stack: removes that installation.
     """
@@ -61,7 +61,7 @@ class Baseline:
             if self._python is None:
                 with tempfile.TemporaryDirectory(prefix="rr-") as directory:
                     source = Path(directory, self.release)
-                    export(self.release, source)
+                    export(source)
                     python = self._stack.enter_context(environment(sys.executable, str(source), *_LIBRARIES))
                 # Otherwise the first programs would pay for compiling it.
                 subprocess.run([python, "-m", "compileall", "-qq", python.parents[1] / "lib"], check=False)

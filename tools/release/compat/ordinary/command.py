@@ -6,7 +6,7 @@ import argparse
 import fnmatch
 import os
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -15,7 +15,7 @@ from tools.release.compat.ordinary.baselines import Baseline, release_of
 from tools.release.compat.ordinary.judging import Figures, complaints
 from tools.release.compat.ordinary.measuring import measure
 from tools.release.compat.ordinary.programs import PROGRAMS, Program
-from tools.release.compat.releases import COMMITS
+from tools.release.compat.releases import PREVIOUS
 
 __all__ = ["add_options", "run"]
 
@@ -27,10 +27,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--against",
-        action="append",
         type=_earlier,
-        metavar="RELEASE",
-        help="its number, or the path of a Python that has it; repeatable; default: the last two",
+        metavar="PATH",
+        help="a Python that has an earlier release; default: install the last release from git",
     )
     parser.add_argument(
         "--python",
@@ -40,7 +39,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
         help="judge what this Python has installed",
     )
     parser.add_argument(
-        "--figures", type=Path, metavar="DIR", help="store and reuse earlier releases' figures"
+        "--figures", type=Path, metavar="DIR", help="store and reuse the earlier release's figures"
     )
     parser.add_argument(
         "--slots", action="append", type=int, choices=(2, 12, 48), help="repeatable; default: 2 and 12"
@@ -55,22 +54,22 @@ def run(given: argparse.Namespace) -> int:
     """Print a line for each program and number of slots; return 1 if any is worse."""
     names = dict.fromkeys(name for matched in given.names for name in matched) or PROGRAMS
     cases = [(PROGRAMS[name], slots) for name in names for slots in _slots_of(PROGRAMS[name], given.slots)]
-    pythons = dict(given.against or map(_earlier, list(COMMITS)[-2:]))
+    release, python = given.against or (PREVIOUS, None)
     print("Each column has calls, workers, CPU seconds, and the seconds of the longest attempt.")
-    print(_line("program", "slots", [*pythons, "judged"], ""), flush=True)
+    print(_line("program", "slots", [release, "judged"], ""), flush=True)
     worse = []
     with ExitStack() as stack, ThreadPoolExecutor(given.jobs) as threads:
-        baselines = [Baseline(release, python, given.figures, stack) for release, python in pythons.items()]
-        runs = threads.map(lambda case: _run_case(case[0], case[1], baselines, given), cases)
+        baseline = Baseline(release, python, given.figures, stack)
+        runs = threads.map(lambda case: _run_case(case[0], case[1], baseline, given), cases)
         for (program, slots), (new, earlier) in zip(cases, runs, strict=True):
             if found := complaints(program, slots, new, earlier):
                 worse.append(program.name)
                 verdict = f"WORSE: {'; '.join(found)}"
-            elif all(one.problem for one in earlier.values()):
-                verdict = "right; no earlier release was"
+            elif earlier.problem:
+                verdict = "right; the earlier release was not"
             else:
-                verdict = "ok; may stay whole" if slots in program.whole_on else "ok"
-            cells = [_cell(one) for one in (*earlier.values(), new)]
+                verdict = "ok"
+            cells = [_cell(earlier), _cell(new)]
             print(_line(program.name, str(slots), cells, verdict), flush=True)
     print(f"{len(worse)} of {len(cases)} are worse", *dict.fromkeys(worse))
     return 1 if worse else 0
@@ -81,9 +80,9 @@ def _slots_of(program: Program, asked: Sequence[int] | None) -> Sequence[int]:
 
 
 def _run_case(
-    program: Program, slots: int, baselines: Sequence[Baseline], given: argparse.Namespace
-) -> tuple[Figures, Mapping[str, Figures]]:
-    earlier = {baseline.release: baseline.figures(program, slots) for baseline in baselines}
+    program: Program, slots: int, baseline: Baseline, given: argparse.Namespace
+) -> tuple[Figures, Figures]:
+    earlier = baseline.figures(program, slots)
     new = measure(given.python, program, slots)
     for _ in range(given.tries - 1):
         # A busy machine can explain a cost, but excuses no failure or wrong answer.
@@ -109,11 +108,9 @@ def _matching(pattern: str) -> list[str]:
     raise argparse.ArgumentTypeError(f"{pattern!r} matches none of: {', '.join(PROGRAMS)}")
 
 
-def _earlier(text: str) -> tuple[str, str | None]:
-    """Return the release that an argument names, and its interpreter if one is given."""
-    if text in COMMITS:
-        return text, None
+def _earlier(text: str) -> tuple[str, str]:
+    """Return the release that an interpreter has, and the interpreter's path."""
     python = os.path.abspath(text)  # resolving its link would leave the virtual environment
     if release := release_of(python):
         return release, python
-    raise argparse.ArgumentTypeError(f"{text!r} is neither a release nor a Python that has ringreduce")
+    raise argparse.ArgumentTypeError(f"{text!r} is not a Python that has ringreduce")

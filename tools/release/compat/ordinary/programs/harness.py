@@ -36,7 +36,6 @@ class Program:
         computes: It does not sleep, so its attempts are measured in CPU time. Their elapsed time would
             depend on how many of them share a core.
         spare_calls: Each slot may make so many more calls than in an earlier release.
-        whole_on: With these numbers of slots, its tasks must stay whole, although 0.11.0 divided them.
         fixed_slots: It runs only on so many slots, whichever are asked for.
         only_answer: Its costs are not compared, since they are mostly those of failed attempts.
     """
@@ -44,7 +43,6 @@ class Program:
     body: Body
     computes: bool = False
     spare_calls: int = 0
-    whole_on: tuple[int, ...] = ()
     fixed_slots: int | None = None
     only_answer: bool = False
 

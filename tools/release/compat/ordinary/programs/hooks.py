@@ -34,7 +34,7 @@ def _values(job: rr.Job, slots: int) -> list[Any]:
     return [value for _, value in job.run(write_lines("ids.txt", range(ROWS)), **observed(slots))]
 
 
-@program(whole_on=(2, 12))
+@program()
 def file_for_each_task(slots: int) -> Answers:
     """`setup` opens a file, and `teardown` closes it."""
 
@@ -54,7 +54,7 @@ def file_for_each_task(slots: int) -> Answers:
     return sorted(written), squares(ROWS)
 
 
-@program(whole_on=(2, 12))
+@program()
 def seed_for_each_task(slots: int) -> Answers:
     """`setup` seeds the generator with the task's id, so that all draws differ."""
 

@@ -21,14 +21,14 @@ from tools.release.compat.ordinary.programs.harness import (
 )
 
 
-@program(whole_on=(2,))
+@program()
 def calm_service(slots: int) -> Answers:
     """Each row of one CSV file costs a request."""
     count = 80 * slots
     return csv_of_ids(count).map(lambda row: call_service(row["id"])).collect(), squares(count)
 
 
-@program(whole_on=(2,))
+@program()
 def flaky_csv(slots: int) -> Answers:
     """One request in 20 fails once, which uses up the attempts of a long task."""
     count = 80 * slots if slots > 2 else 40  # two slots get one task, which survives only two errors
@@ -53,7 +53,7 @@ def flaky_items(slots: int) -> Answers:
     return answers.collect(), squares(count)
 
 
-@program(whole_on=(2,))
+@program()
 def time_limit(slots: int) -> Answers:
     """The limit is shorter than one slot's share of the work."""
     count = 180 * slots if slots > 2 else 40  # two slots get one task, which must fit

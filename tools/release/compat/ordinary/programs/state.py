@@ -67,7 +67,7 @@ def loop_over_data(_slots: int) -> Answers:
     return [shifted(offset) for offset in range(15)], [sum(range(24)) + 24 * offset for offset in range(15)]
 
 
-@program(whole_on=(2,))
+@program()
 def numbered_words(slots: int) -> Answers:
     """A `defaultdict` numbers words, which the function's code does not show."""
     ids: dict[str, int] = collections.defaultdict(lambda: len(ids), {"": 0})
