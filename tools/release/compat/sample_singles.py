@@ -17,7 +17,6 @@ from mapreduce.engines.kept import uses
 from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.record import JobRecord, StageRecord, StageUses, Tape, TapeRows
 from mapreduce.records.outputs.partial_output import replace_files
-from membership.features import LEVEL
 from p2p.extensions.each_and_launch.client.changes import Change
 from p2p.extensions.each_and_launch.client.elsewhere import files_for_output
 from p2p.messages.leader_worker import pack_record
@@ -41,7 +40,7 @@ def write(directory: Path) -> None:
     with tempfile.TemporaryDirectory() as name:
         top = Path(name)
         _store_host(top / "host")
-        (top / "record").write_bytes(pack_record(_divided_record(), LEVEL))
+        (top / "record").write_bytes(pack_record(_divided_record()))
         files = files_for_output(CHANGES, iter(()))
         replace_files(str(top / "fetched"), JOB, files, is_result=False, overwrite=False)
         with tarfile.open(directory / ARCHIVE, "w:gz") as tar:

@@ -20,7 +20,6 @@ from mapreduce.tasks.caching.result_entries import entry_of
 from mapreduce.tasks.caching.result_tables import write_table
 from mapreduce.tasks.noticing.notices import NO_DOTENV, Notice, parsed
 from membership.bounds import NodeId
-from membership.features import LEVEL
 from p2p.messages.jobs import AskJobs, JobRow
 from p2p.messages.leader_worker import pack_record, unpack_record
 
@@ -66,7 +65,7 @@ def store(top: Path) -> None:
     folder.mkdir()
     for message in MESSAGES:
         (folder / type(message).__name__).write_bytes(msgspec.msgpack.encode(message))
-    (folder / "record").write_bytes(pack_record(RECORD, LEVEL))
+    (folder / "record").write_bytes(pack_record(RECORD))
     (folder / "live").write_bytes(LIVE.packed())
     (folder / "notice").write_text(NOTICE.line(), encoding="utf-8")
 
