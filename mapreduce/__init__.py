@@ -6,10 +6,6 @@ mapper should not import what only the engine needs.
 
 from __future__ import annotations
 
-from mapreduce import moved
-
-moved.install()
-
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here
 if TYPE_CHECKING:
     from mapreduce import steps
@@ -140,8 +136,8 @@ if not TYPE_CHECKING:  # so that type checkers find a misspelt name
     def __getattr__(name: str) -> object:
         import importlib
 
-        if name == "steps" or f"mapreduce.{name}" in moved.MOVED:
-            return importlib.import_module(f"mapreduce.{name}")
+        if name == "steps":
+            return importlib.import_module("mapreduce.steps")
         if name not in __all__:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
         home = next((module for module, names in _HOMES.items() if name in names.split()), "errors")

@@ -14,7 +14,6 @@ from typing import Literal, assert_never
 from mapreduce.errors import InputError
 from mapreduce.job import TotalOrder
 from mapreduce.plan import Split
-from mapreduce.stored_by_name import stored_by_name
 
 __all__ = ["KeyRanges", "Layout", "Slice", "SplitsChanged", "Unit", "sliced_splits"]
 
@@ -25,7 +24,6 @@ class SplitsChanged(InputError):
     """The input is no longer the one for which slices were chosen."""
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Slice:
     """What one task reads of a split.
@@ -47,7 +45,6 @@ class Slice:
         return self.start == 0 and self.stop is None
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Layout:
     """A slice for each map task.
@@ -68,7 +65,6 @@ class Layout:
         return tuple(Counter(one.split for one in self.slices).values()) if self.is_appended else ()
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyRanges(TotalOrder):
     """The partitioner of a step whose reduce tasks make one part together. So any borders are right."""

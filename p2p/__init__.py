@@ -9,8 +9,6 @@ from __future__ import annotations
 import os
 import sys
 
-import mapreduce  # noqa: F401 - it lets the old names of modules lead to them
-
 # ruff: noqa: F405 - `__all__` also names the errors
 
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here

@@ -367,8 +367,8 @@ def test_pure_modules_touch_nothing_but_their_arguments() -> None:
 
 def test_pure_modules_do_not_import_the_shell() -> None:
     def enters_shell(module: str, found: Import) -> bool:
-        # Which of two equivalent implementations is loaded, and by which name, changes no result.
-        harmless = {"mapreduce.records.compiled", "mapreduce.moved"}
+        # Which of two equivalent implementations is loaded changes no result.
+        harmless = {"mapreduce.records.compiled"}
         converts = (
             "mapreduce.records.columns.",
             "mapreduce.records.outputs.cells",

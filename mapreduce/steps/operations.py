@@ -14,7 +14,6 @@ from typing import Any
 from mapreduce.errors import BadValue, InputError, JobDefinitionError
 from mapreduce.records.columns.plain_rows import Names, check_columns, key_among
 from mapreduce.records.readers.rows import plain_name
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.warning_lines import warn
 
 FUNCTIONS = ("count", "sum", "min", "max", "mean")
@@ -27,7 +26,6 @@ UNMATCHED = 2
 COMPUTED_KEY = "#ringreduce.key"
 
 
-@stored_by_name()
 @dataclass(frozen=True, kw_only=True)
 class Operation:
     """What all operations have.

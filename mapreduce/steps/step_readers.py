@@ -19,7 +19,6 @@ from mapreduce.records.readers.field_types import UndeclaredFloat
 from mapreduce.records.readers.folders import folder_values
 from mapreduce.records.readers.rows import Row, columns_like
 from mapreduce.steps.operations import LEFT, Join, Operation, Read, Top
-from mapreduce.stored_by_name import stored_by_name
 
 
 def narrowed(reader: Any, operation: Operation) -> Any:
@@ -165,7 +164,6 @@ def with_join_hint(error: InputError, operation: Operation | None, reader: Any) 
     return error
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class SideReaders:
     """Reads each input of a join with the reader of its table.

@@ -25,7 +25,6 @@ from typing import Any, NamedTuple
 
 from mapreduce.engines.kept.mentioned_files import MAX_PATH_CHARS, MAX_QUERY_CHARS, strings_in
 from mapreduce.engines.kept.parts import digest
-from mapreduce.moved import new_name
 from mapreduce.packing.user_code.installed import Installation
 from mapreduce.packing.user_code.state.capture import Capture, capture_of
 from mapreduce.packing.user_code.state.definitions import with_packages
@@ -97,7 +96,7 @@ def fingerprint(values: Mapping[str, Any], asked: Collection[str], *, inline: bo
     installed, absent = package_digests(name.partition(".")[0] for name in libraries)
     ingredients = walk.by_name() | {f"the package {name}": one for name, one in installed}
     names = found.names | found.texts | walk.texts | behind.names | behind.texts
-    names |= {package for name in libraries for package in with_packages(new_name(name))}
+    names |= {package for name in libraries for package in with_packages(name)}
     return Fingerprint(
         digest=digest(ingredients),
         doubt=next(iter(found.doubts), ""),

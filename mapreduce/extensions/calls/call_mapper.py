@@ -39,7 +39,6 @@ from mapreduce.extensions.calls.objects.questions import Unusable
 from mapreduce.extensions.calls.open_files import close_open_files, may_write_files, pin_inner_files
 from mapreduce.extensions.calls.pickle_pieces import unpickler_of
 from mapreduce.extensions.calls.task_exit import TaskExit
-from mapreduce.moved import pickled_as_in
 from mapreduce.packing.specs import given_records
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.revised import updating
@@ -516,7 +515,6 @@ def _or_text(value: object) -> object:
     return str(value)
 
 
-@pickled_as_in("mapreduce.calls.running")
 def _error(base: Any, kind: type, arguments: Any, slots: dict[str, Any], fields: dict[str, Any]) -> object:
     error = base.__new__(kind, *arguments)
     vars(error).update(fields)

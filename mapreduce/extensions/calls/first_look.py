@@ -14,7 +14,6 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from mapreduce.extensions.calls import call_mapper
-from mapreduce.moved import pickled_as_in
 from mapreduce.packing.user_code.state.reach import Reach, reach
 from mapreduce.system.command_lines import MAX_TEXT_CHARS, variables_in
 from mapreduce.system.failpoints import failpoint
@@ -35,7 +34,6 @@ Paths travel as bytes, which nothing translates or refuses.
 """
 
 
-@pickled_as_in("mapreduce.interfaces.calls.first_look")
 class Seen(NamedTuple):
     """A worker's answer to the trial call.
 

@@ -21,10 +21,7 @@ from mapreduce.packing.user_code.state.shared_memory import object_reduction, re
 
 __all__ = ["CallPickler", "Reductions", "Table", "is_named", "run_chunk"]
 
-_IN_EVERY_WORKER = (
-    *(call_mapper.__name__, f"{__package__}.first_look", f"{__package__}.objects.handles"),
-    "mapreduce.interfaces.calls.objects.handles",  # as its classes are pickled
-)
+_IN_EVERY_WORKER = (call_mapper.__name__, f"{__package__}.first_look", f"{__package__}.objects.handles")
 _NAMES = ("__name__", "__qualname__", "__module__", "__doc__")
 _ATTRIBUTES = (*_NAMES, "__defaults__", "__kwdefaults__", "__dict__")
 

@@ -39,7 +39,6 @@ from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.streams import open_stored
 from mapreduce.records.readers.batches import ListBatch
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
@@ -61,7 +60,6 @@ _CRASHES = (signal.SIGILL, signal.SIGSEGV, signal.SIGBUS, signal.SIGABRT, signal
 _OF_LOCALE = re.compile(r"LANG|LANGUAGE|LC_[A-Z]+")
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class FilePlaces:
     """A reader whose one record of a file is its `Split`."""
@@ -81,7 +79,6 @@ class FilePlaces:
         yield ListBatch(split.name, split.size_bytes, [split], lambda _: shown(split.name))
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class FileCommand:
     """Gives the rows of `mapreduce.extensions.each_and_launch.command_rows` for each file.

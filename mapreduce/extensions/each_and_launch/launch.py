@@ -73,7 +73,6 @@ from mapreduce.plan import (
     SCRIPT_EXIT_COUNTER,
 )
 from mapreduce.records.inputs.names import shown
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.excerpts import WholeLines, last_drawn
 from mapreduce.system.sharing.paths import VARIABLE as SHARE_VARIABLE
 from mapreduce.tasks.temporary import script_start
@@ -106,7 +105,6 @@ class FileSaver(Protocol):
         """The script has ended, and its directory is about to be removed."""
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Script:
     """A mapper that runs one life, and gives the rows of `mapreduce.extensions.each_and_launch.command_rows`.

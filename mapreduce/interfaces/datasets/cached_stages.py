@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
 from mapreduce.interfaces.datasets.chains import Stage, as_csv_rows
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.calls.current import current_caller
@@ -31,7 +30,6 @@ __all__ = ["CachedStage"]
 _open_calls: dict[int, CachedCalls] = {}
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class CachedStage(Stage):
     """A call that is made only for the rows without a stored result, or with one of which `redo` is true."""

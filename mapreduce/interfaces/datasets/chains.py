@@ -49,7 +49,6 @@ from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.kinds import OtherRow
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.records.values.pickled import pickle_of
-from mapreduce.stored_by_name import IGNORABLE, stored_by_name
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import plain_pair
@@ -83,7 +82,6 @@ DEALT = b"\0dealt"
 CACHED_ROWS = 512
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Stage:
     """One call in a chain. `size` is that of `map_batches`.
@@ -256,7 +254,6 @@ def _checked_rows(call: Call, result: Any) -> Iterable[Any]:
     return rows
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Chain:
     """A `@batch("split")` mapper that passes rows through stages.
@@ -280,7 +277,7 @@ class Chain:
     gives: Gives = "rows"
     limit: int | None = None
     reads: str = field(default="", compare=False)
-    keeps_dtypes: bool = field(default=False, metadata=IGNORABLE)
+    keeps_dtypes: bool = False
     joins_files: bool = field(default=False, compare=False)
     follows_reducer: bool = False
     reads_states: bool = False
@@ -450,7 +447,6 @@ class Chain:
         return ListBatch(name, len(payload), pairs, partial(_place_of_pair, name, pairs))
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class RecordChain:
     """Passes one record through a chain."""
@@ -577,7 +573,6 @@ def _with_paths_restored(records: Iterator[Pair]) -> Iterator[Any]:
         yield row
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class TableChain:
     """A `@batch("arrow")` mapper that passes a table through stages."""
@@ -615,7 +610,6 @@ class TableChain:
         return [stage.call for stage in self.stages if stage.call.takes_tables]
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class PicklingReducer:
     """Gives each row of a reducer as `(None, its pickle)`."""

@@ -20,7 +20,6 @@ from mapreduce.records.columns.plain_rows import Names, Row, check_columns, miss
 from mapreduce.records.columns.table import Table
 from mapreduce.records.inputs.names import is_remote
 from mapreduce.records.readers.rows import Row as CsvRow
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.spelling import closest
 from mapreduce.system.warning_lines import warn
 
@@ -28,7 +27,6 @@ if TYPE_CHECKING:
     import pyarrow as pa
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class OptionalFields:
     """The named fields that a row may lack: those that a sample has `seen`, and those it may have missed."""
@@ -47,7 +45,6 @@ class OptionalFields:
         return {**row, **dict.fromkeys(absent)} if absent else row
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Narrowed:
     """Drops the other columns of a row that has all of these. Later verbs deal with any other row."""

@@ -32,7 +32,6 @@ from mapreduce.records.readers.field_types import NOT_CONVERTIBLE, check_types, 
 from mapreduce.records.readers.folders import NULL_FOLDER, TYPE_OF_WORD, folder_type
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.json_text import plain_of, text_of
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.plain_text import is_plain
 from mapreduce.system.warning_lines import warn
 
@@ -67,7 +66,6 @@ def declared_types(names: Names, folder_types: Mapping[str, type]) -> tuple[type
     return tuple(map(folder_types.get, names))
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class FolderOfRow:
     """Gives a row the `FOLDER_COLUMN` in place of these columns, or with `as_pair` returns (folder, row).

@@ -19,7 +19,6 @@ from mapreduce.records.columns.plain_rows import Row, as_dicts, table_row
 from mapreduce.records.values.columns import pack_column, unpack_column
 from mapreduce.steps.operations import Join
 from mapreduce.steps.row_lookup import RowLookup
-from mapreduce.stored_by_name import stored_by_name
 
 __all__ = ["MAX_BYTES", "MAX_ROWS", "SmallTable", "small_table"]
 
@@ -34,7 +33,6 @@ MAX_MATCHES = 16
 _KEY_TYPES = frozenset({bool, int, str, bytes, date})
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class SmallTable:
     """A fold that joins left rows with the right ones in `data`, which `pack_column` has made."""

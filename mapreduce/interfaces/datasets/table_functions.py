@@ -23,7 +23,6 @@ from mapreduce.records.columns.table import Table
 from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keeping import own_record
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.calls.inner_calls import inner_call
 
 if TYPE_CHECKING:
@@ -36,7 +35,6 @@ _ROW = "#ringreduce.row"
 KEYED_ROWS = 2048
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Filtered:
     """Keeps the rows for which the user's function is true. For `takes_csv_rows`, see `Stage`."""
@@ -64,7 +62,6 @@ class Filtered:
         return taken(table, np.flatnonzero(_results(is_kept, table, self.takes_csv_rows)))
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class WithKeys:
     """Adds the bytes by which each row is shuffled. For `takes_csv_rows`, see `Stage`."""
@@ -117,7 +114,6 @@ def _is_changed(row: Row, original: Row) -> bool:
     return row != original
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Dealt:
     """Adds each row's partition, in turn."""
@@ -151,7 +147,6 @@ def task_lengths(given: Table) -> list[Row]:
     return list(last_rows.to_pylist())
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Chosen:
     """Keeps the `labelled` rows that a sample has."""

@@ -27,7 +27,6 @@ from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.key_bytes import equality_bytes, order_bytes
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.shown_keys import PAIR_KEY, takes_encoded_keys
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.group_loops import Groups, with_loop
 
 F = TypeVar("F", bound=Callable[..., object])
@@ -87,7 +86,6 @@ def listed(_: Any, values: Iterator[Pair]) -> list[Pair]:
     return [(None, (key, [first, *map(_value_of, values)]))]
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class First:
     """A fold that passes the first rows to one reducer, and that reducer."""
@@ -107,7 +105,6 @@ class First:
         return self(values)
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class FirstTables:
     """As `First`, but for tables, each of which travels as the bytes in a row {`PACKED`: …}.
@@ -155,7 +152,6 @@ class FirstTables:
         return [unpacked(data.as_py())[0] for data in imported(table)[PACKED]]
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Keyed:
     """Gives each row the bytes by which it is shuffled.
@@ -194,7 +190,6 @@ def _pair(row: Any, method: str) -> Any:
     return row
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class OfValue:
     """Applies the user's function to the value of a pair."""
@@ -243,7 +238,6 @@ def by_key(rows: Iterable[Any]) -> Iterator[Pair]:
         yield (key, value) if isinstance(key, str) else (equality_bytes(key), (key, value))
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Reducing:
     """Combines values with the user's function of two."""
@@ -285,7 +279,6 @@ class Reducing:
         return list(self._reduced([(key, values)]))
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class JoinSide:
     """Makes a pair a row of a join on the column "#key". None and NaN match nothing."""
@@ -328,7 +321,6 @@ def task_lengths(rows: Iterable[tuple[int, int, Any]]) -> list[Pair]:
     return list({number: at for number, at, _ in rows}.items())
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Dealt:
     """A fold that deals rows to partitions in turn."""
@@ -344,7 +336,6 @@ def key_as_partition(key: int, _: int) -> int:
     return key
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Sampled:
     """Chooses rows by their position in the whole dataset, which does not depend on its tasks.
@@ -374,7 +365,6 @@ def under_one_key(row: Any) -> Pair:
     return None, row
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class TableReducer:
     """Passes tables of whole groups to the user's function."""

@@ -36,7 +36,6 @@ from mapreduce.records.readers.lines import (
     is_linewise,
     line_chunks,
 )
-from mapreduce.stored_by_name import stored_by_name
 
 if TYPE_CHECKING:
     from mapreduce.records.readers.batches import Batch
@@ -81,7 +80,6 @@ def __getattr__(name: str) -> Any:
     return getattr(importlib.import_module(f"mapreduce.records.readers.{_HOME[name]}"), name)
 
 
-@stored_by_name("encoding", "errors", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class Text:
     """Lines of text, without their line ends (\\n, \\r\\n or \\r); empty lines are records too.

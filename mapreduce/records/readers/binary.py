@@ -25,13 +25,11 @@ from mapreduce.records.readers.file_checks import CHECK_BYTES
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable
 from mapreduce.records.values.keeping import ATOMS, own_record
 from mapreduce.records.values.memory_sizes import large_bytes
-from mapreduce.stored_by_name import stored_by_name
 
 # A reader function's batch ends after so many records, or `batch_bytes` of its file or of large records.
 FUNCTION_BATCH_RECORDS = 1_000
 
 
-@stored_by_name("encoding", "errors", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class WholeFile(FromStart):
     """Each file is one record: bytes, or a string if an encoding is given.
@@ -129,7 +127,6 @@ class _FileBatch(Batch):
         return shown(self.name)
 
 
-@stored_by_name("length")
 @dataclass(frozen=True, slots=True)
 class FixedLength:
     """Records of bytes, all of one length.
@@ -243,7 +240,6 @@ class _FixedBatch(Batch):
         return f"{shown(self.name)}, record {offset // self._length + 1:,} (byte {offset:,})"
 
 
-@stored_by_name("function", "gives_pairs")
 @dataclass(frozen=True, slots=True)
 class FunctionReader(FromStart):
     """A reader made of a function; see `reader`."""

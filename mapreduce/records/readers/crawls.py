@@ -24,12 +24,10 @@ from mapreduce.records.inputs.streams import open_text
 from mapreduce.records.readers.batches import Batch, FromStart, numbered_batch
 from mapreduce.records.readers.file_checks import check_records
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, check_positive
-from mapreduce.stored_by_name import stored_by_name
 
 BATCH_RECORDS = 100
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Warc(FromStart):
     """The records of WARC and ARC files (web crawls), compressed or not, as objects of warcio.

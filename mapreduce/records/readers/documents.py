@@ -28,7 +28,6 @@ from mapreduce.records.inputs.streams import TextFile, open_text
 from mapreduce.records.readers.batches import Batch, FromStart, ListBatch, selected
 from mapreduce.records.readers.file_checks import check_records
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable
-from mapreduce.stored_by_name import stored_by_name
 
 BATCH_RECORDS = 1_000
 READ_BYTES = 64 << 10
@@ -39,7 +38,6 @@ _REMEDY = "download or create the file again"
 _scan = JSONDecoder().scan_once  # type: ignore[attr-defined]
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Json(FromStart):
     """JSON documents. Each element of a top-level array is a record, and so is any other document.
@@ -107,7 +105,6 @@ class Json(FromStart):
             position += len(chunk)
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class SelectedJson(Json):
     """The objects of JSON documents, with the `columns`, `types` and `nulls` of `JsonLines`."""

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.records.readers.field_types import EXACT_FLOATS, converted, plain_number
 from mapreduce.records.values.columns import short_repr
-from mapreduce.stored_by_name import stored_by_name
 
 if TYPE_CHECKING:
     from mapreduce.records.readers.tables import Csv
@@ -150,7 +149,6 @@ def looks_like_number(text: str) -> bool:
     return _WRITTEN_NUMBER.fullmatch(text.strip()) is not None
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class NumbersInText:
     """A column that is text, although most of its fields are numbers whose order as text is another.

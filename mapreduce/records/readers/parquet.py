@@ -14,12 +14,10 @@ from mapreduce.plan import Split
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.field_types import check_types
 from mapreduce.records.readers.selection import check_selection
-from mapreduce.stored_by_name import IGNORABLE, stored_by_name
 
 OPERATORS = ("==", "!=", "<", "<=", ">", ">=", "in")
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Parquet:
     """Rows of Parquet files: as tables for `@batch("arrow")`, else as {column: value}. Needs `[arrow]`.
@@ -58,7 +56,7 @@ class Parquet:
         default=(), repr=False, compare=False, kw_only=True
     )
     opens_cut_files: bool = field(default=True, repr=False, compare=False, kw_only=True)
-    known_types: bytes = field(default=b"", repr=False, kw_only=True, metadata=IGNORABLE)
+    known_types: bytes = field(default=b"", repr=False, kw_only=True)
 
     gives_pairs: ClassVar[bool] = False
     is_columnar: ClassVar[bool] = True

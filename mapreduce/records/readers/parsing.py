@@ -35,7 +35,6 @@ from mapreduce.records.readers.decoded_lines import TextBatch
 from mapreduce.records.readers.file_checks import check_records, check_text
 from mapreduce.records.readers.lines import MARK, MAX_RECORD_BYTES, LineBatch, check_positive
 from mapreduce.records.readers.rows import FirstArray
-from mapreduce.stored_by_name import stored_by_name
 
 # How much of a file is looked at to tell the format of a part.
 PEEK_BYTES = 64 << 10
@@ -43,7 +42,6 @@ PACKED_NONE = b"\xc0"
 NOT_A_LINE = "if values span several lines, read the file with Json()"
 
 
-@stored_by_name("encoding", "errors", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class JsonLines:
     """Files with a JSON value on each line, as Python objects. Blank lines are skipped.
@@ -121,7 +119,6 @@ class JsonLines:
         return Text(self.encoding, self.errors, self.max_record_bytes)
 
 
-@stored_by_name("format", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class Pairs:
     """The (key, value) pairs in the output of an earlier job. The mapper takes two arguments.

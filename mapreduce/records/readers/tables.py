@@ -48,13 +48,11 @@ from mapreduce.records.readers.table_rows import (
     Parser,
     RowBatch,
 )
-from mapreduce.stored_by_name import IGNORABLE, stored_by_name
 
 HEADER_BYTES = 64 << 10
 SPACED = "tables with spaces after delimiters, see Csv(skipinitialspace=True)"
 
 
-@stored_by_name("delimiter", "quotechar", "header", "encoding", "errors", "multiline", "max_record_bytes")
 @dataclass(frozen=True, slots=True)
 class Csv:
     r"""Rows of CSV files, as dicts. The fields are strings, unless `types` or `nulls` converts them.
@@ -112,7 +110,7 @@ class Csv:
     columns: Sequence[str] | None = None
     types: Mapping[str, type] | None = field(default=None, hash=False)
     nulls: Sequence[str] = ()
-    all_columns: Sequence[str] = field(default=(), hash=False, metadata=IGNORABLE)
+    all_columns: Sequence[str] = field(default=(), hash=False)
     inferred: Sequence[str] | None = None
     escape_only_in_quotes: bool = field(default=False, kw_only=True)
 

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import ClassVar
-
-from mapreduce.stored_by_name import IGNORABLE, stored_by_name
 
 __all__ = ["EDIT_DIGITS", "EDIT_TEXT", "Cached", "Setting"]
 
@@ -23,7 +21,6 @@ See `mapreduce.engines.kept.versions.imported_objects`.
 """
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Cached:
     """The cache of one function. The program gives `name`, `ignore_edits`, `method` and `has_redo`.
@@ -62,9 +59,9 @@ class Cached:
     notes: tuple[str, ...] = ()
     columns: tuple[str, ...] = ()
     settings: tuple[Setting, ...] = ()
-    stored_notes: int = field(default=0, metadata=IGNORABLE)
+    stored_notes: int = 0
     refused_tags: tuple[bytes, ...] = ()
-    warning: str = field(default="", metadata=IGNORABLE)
+    warning: str = ""
 
     # A keep looks at the function itself.
     __not_fingerprinted__: ClassVar[tuple[str, ...]] = (

@@ -31,7 +31,6 @@ from mapreduce.extensions.calls.objects.questions import (
     label_of_call,
 )
 from mapreduce.extensions.calls.objects.unclosed_files import note_acquired, note_released
-from mapreduce.moved import pickled_as_in
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.system.warning_lines import warn
@@ -39,7 +38,6 @@ from mapreduce.system.warning_lines import warn
 __all__ = ["handle_reduction", "proxy_reduction"]
 
 _known = WeakValueDictionary[int, Any]()  # by number: in the script the objects, in a worker their handles
-_returns_to_script = pickled_as_in("mapreduce.interfaces.calls.objects.handles")
 
 
 def handle_reduction(number: int, value: Any, kind: Kind, *, is_of_module: bool) -> tuple[Any, ...]:
@@ -72,7 +70,6 @@ def _connect(rebuild: Callable[..., Any], arguments: tuple[Any, ...], key: bytes
     return rebuild(*arguments)
 
 
-@_returns_to_script
 def _rebuild(number: int, name: str, bases: tuple[type, ...], fields: dict[str, Any]) -> Any:
     known: Any = _known.get(number)
     if known is None:
@@ -105,7 +102,6 @@ def _attribute(name: str) -> Any:
     )
 
 
-@_returns_to_script
 class _Forwarder:
     _number: int
     _name: str
@@ -159,14 +155,12 @@ def _value_of(answer: Answer) -> Any:
         return opened(answer.with_code)
 
 
-@_returns_to_script
 class _Dict(_Forwarder):
     def __iter__(self) -> Iterator[Any]:
         keys: list[Any] = self._callmethod("keys")  # the proxy's iterator would be one more shared object
         return iter(keys)
 
 
-@_returns_to_script
 class _Lock(_Forwarder):
     acquire = _method("acquire")
     release = _method("release")
@@ -178,7 +172,6 @@ class _Lock(_Forwarder):
         self.release()
 
 
-@_returns_to_script
 class _ModuleLock(_Lock):
     """The handle that replaces a lock which the worker's import has made. It must work wherever that would.
 
@@ -218,21 +211,18 @@ class _ModuleLock(_Lock):
             self._own.release()
 
 
-@_returns_to_script
 class _Condition(_Lock):
     def wait_for(self, predicate: Callable[[], Any], timeout: float | None = None) -> Any:
         """The predicate must run in this process."""
         return import_module("multiprocessing.synchronize").Condition.wait_for(self, predicate, timeout)
 
 
-@_returns_to_script
 class _Barrier(_Forwarder):
     parties = _attribute("parties")
     n_waiting = _attribute("n_waiting")
     broken = _attribute("broken")
 
 
-@_returns_to_script
 class _Queue(_Forwarder):
     def close(self) -> None:
         """Do nothing: these methods concern one process's end of a queue, and the script needs its own."""
@@ -240,7 +230,6 @@ class _Queue(_Forwarder):
     join_thread = cancel_join_thread = close
 
 
-@_returns_to_script
 class _Value(_Lock):
     _lock: Any
     value = _attribute("value")
@@ -258,7 +247,6 @@ class _Value(_Lock):
         raise Unusable(f"{self._name}.get_obj() is shared memory, which workers lack: use .value or [i:j]")
 
 
-@_returns_to_script
 class _Array(_Value):
     raw = _attribute("raw")
     __len__ = _method("__len__")

@@ -6,14 +6,11 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import Any
 
-from mapreduce.moved import pickled_as_in
-
 __all__ = ["LOCKS", "PACKAGES", "Kind", "behaviour_of", "kind_of", "name_of"]
 
 PACKAGES = ("multiprocessing", "multiprocess")
 
 
-@pickled_as_in("mapreduce.interfaces.calls.objects.object_kinds")
 class Kind(Enum):
     """The kinds of shared objects. The classes of one kind are treated alike."""
 

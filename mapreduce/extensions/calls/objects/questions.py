@@ -6,7 +6,6 @@ from enum import Enum
 from typing import NamedTuple
 
 from mapreduce.errors import UsageError
-from mapreduce.moved import pickled_as_in
 
 __all__ = ["INITIALIZER", "OVER", "STOP_WAITING", "Answer", "Request", "Trace", "Unusable", "label_of_call"]
 
@@ -15,7 +14,6 @@ STOP_WAITING = "#STOP"  # a method that does nothing; like any other, it ends it
 OVER = "shared objects work only while a call or the initializer runs, and only in its own process"
 
 
-@pickled_as_in("mapreduce.interfaces.calls.objects.questions")
 class Unusable(UsageError):
     """A call uses a shared object in a way that only a standard pool allows."""
 

@@ -11,12 +11,10 @@ from typing import Any
 
 from mapreduce.records.columns.plain_rows import row_of
 from mapreduce.records.outputs.cells import unescaped
-from mapreduce.stored_by_name import stored_by_name
 
 __all__ = ["Unescaped"]
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Unescaped:
     """Unescapes the names and values of a row, or with `in_folders` those of a pair (folder, row)."""

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 from mapreduce.interfaces.datasets.columns.known import Columns, columns_of, origins_of
 from mapreduce.interfaces.datasets.logical.nodes import Node, Read, in_order
 from mapreduce.records import readers
-from mapreduce.stored_by_name import stored_by_name
 
 if TYPE_CHECKING:
     import pyarrow as pa
@@ -93,7 +92,6 @@ def _may_have_type(tables: Sequence[Columns], name: str) -> bool:
     )
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Untyped:
     """Gives these columns the type null, or `GUESSED` for Parquet, if they are floats without values."""

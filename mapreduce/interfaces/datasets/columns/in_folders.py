@@ -15,12 +15,10 @@ from typing import Any
 from mapreduce.context import task
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.readers.folders import folder_values
-from mapreduce.stored_by_name import stored_by_name
 
 __all__ = ["FolderColumns"]
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True, eq=False)
 class FolderColumns:
     """Adds the folders' columns to a row. A field of the file wins over a folder of the same name.

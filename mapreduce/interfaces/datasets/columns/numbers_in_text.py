@@ -25,7 +25,6 @@ from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.readers.rows import columns_like
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.key_bytes import order_bytes
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
@@ -68,7 +67,6 @@ def key_column(column: str) -> str:
     return _KEY_PREFIX + column
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class WithNumberKeys:
     """Adds for some columns a string that sorts as their number does. Words come after all numbers.
@@ -120,7 +118,6 @@ class WithNumberKeys:
         return f"{key} {text}" if self.keeps_text else key
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class WithoutNumberKeys:
     """Drops the columns of `WithNumberKeys`, and turns the keys in some results back into their fields."""
@@ -150,7 +147,6 @@ class WithoutNumberKeys:
         return table
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class TextCheck:
     """Passes rows on, and warns if a compared column holds the text of a number."""

@@ -34,7 +34,6 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 from mapreduce.interfaces.datasets.running import actions
 from mapreduce.interfaces.datasets.running.groundwork import Groundwork, needing_jobs
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.moved import pickled_as_in
 from mapreduce.records.columns.csv_drafts import with_text_names
 from mapreduce.records.columns.plain_rows import Names, check_width, row_of
 from mapreduce.records.inputs.names import (
@@ -49,7 +48,6 @@ from mapreduce.records.outputs.styles import (
 )
 from mapreduce.records.readers.parquet import Parquet
 from mapreduce.records.values.json_text import text_of
-from mapreduce.stored_by_name import stored_by_name
 
 __all__ = ["CsvLines", "Layout", "agree_on_columns", "takes_drafts", "with_one_layout"]
 
@@ -174,8 +172,6 @@ def _may_have_lone_gaps(node: Node) -> bool:
     return True
 
 
-@pickled_as_in("mapreduce.interfaces.datasets.writing")
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Layout:
     """Reports the columns of an output's rows, in the order in which they appear."""
@@ -200,8 +196,6 @@ class Layout:
         return [{"output": self.output, "column": name, "widest": widest} for name in names]
 
 
-@pickled_as_in("mapreduce.interfaces.datasets.writing")
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class CsvLines:
     """Turns the rows of a task into lines with these columns.

@@ -41,7 +41,6 @@ from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.planned import PlannedStep
 from mapreduce.records.values.keeping import keep, refusing
 from mapreduce.records.values.pickled import pickle_of
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.tasks.attempts.slice_records import unpacked
 from mapreduce.tasks.attempts.unstorable_results import check_output, pickle_and_copy
 
@@ -149,7 +148,6 @@ vars(_partition_of)["deals_rows"] = True  # so its shuffles take little memory
 # -- in the tasks ----------------------------------------------------------------------------------------
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class _Calls(Chain):
     """Adds a mark for each task whose rows it has read, so that one without a result is not left out."""

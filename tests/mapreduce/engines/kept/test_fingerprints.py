@@ -195,7 +195,7 @@ def test_one_of_many_objects_counts() -> None:
     [
         ("from mapreduce.extensions.mrjobs.job import MRJob as f", "mrjobs"),
         ("from mapreduce.extensions.streaming.tasks import TaskSetup as f", "streaming"),
-        ("def f():\n    import mapreduce.streaming.tasks", "streaming"),
+        ("def f():\n    import mapreduce.extensions.streaming.tasks", "streaming"),
     ],
 )
 def test_steps_for_mrjob_and_hadoop_are_known_to_see_their_place_in_the_job(

@@ -19,7 +19,6 @@ from mapreduce.extensions.each_and_launch.launch import Script, count_as_failed
 from mapreduce.extensions.each_and_launch.mentions import paths_in
 from mapreduce.extensions.each_and_launch.second_opinion import try_elsewhere
 from mapreduce.plan import PROJECT_VARIABLE
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.our_files import OUR_ROOT
 from mapreduce.system.sharing.paths import is_below
@@ -46,7 +45,6 @@ START_VARIABLE = "_RINGREDUCE_PYTHON"
 _STATE = "/.ringreduce-state"  # takes the trash of the script's pools, on the mount of their files
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class DetachedScript(Script):
     """A `Script` whose command and files are in a `Plan`. `words` only name it; `share` are checkpoints."""
