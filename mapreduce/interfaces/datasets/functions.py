@@ -29,7 +29,6 @@ from mapreduce.packing.user_code.state.lazy_imports import resolved_globals
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.user_frames import near_path, users_frames
 from mapreduce.records.values.columns import short_repr
-from mapreduce.stored_by_name import stored_by_name
 from mapreduce.system.annotations import (
     signature_of,
 )
@@ -47,7 +46,6 @@ def caller() -> str:
     return f"{near_path(frame.f_code.co_filename)}, line {frame.f_lineno}"
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True)
 class Call:
     """A function, and the method of `Dataset` that it was given to.

@@ -33,7 +33,6 @@ from mapreduce.records.inputs.split_planning import SMALL_FILE_TASKS, InputSourc
 from mapreduce.records.inputs.streams import open_source
 from mapreduce.records.readers.batches import FromStart, ListBatch
 from mapreduce.records.values.memory_sizes import next_chunk
-from mapreduce.stored_by_name import stored_by_name
 
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import JobOptions
@@ -193,7 +192,6 @@ def _without_class_ids(data: bytes) -> bytes:
     return data
 
 
-@stored_by_name()
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Records(FromStart):
     """Reads what `from_memory` has written of records.

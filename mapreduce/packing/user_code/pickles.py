@@ -1,4 +1,4 @@
-"""Opens pickled jobs, also those that an earlier release stored: their classes have moved since.
+"""Opens pickled jobs.
 
 Only processes that run the job's code anyway may open one: a pickle makes calls, as `Deferred` shows.
 """
@@ -14,9 +14,6 @@ from typing import Any, Protocol
 from mapreduce.system.sharing import translation
 
 __all__ = ["Deferred", "PickleStream", "new_stream", "opened", "unpickler_class"]
-
-# The one old name that `mapreduce.moved` gives to a package, although pickles mean a module.
-_ONCE_A_MODULE = {"mapreduce.loading": "mapreduce.packing.user_code.code"}
 
 
 class PickleStream(Protocol):
@@ -34,13 +31,13 @@ new_stream: ContextVar[Callable[[], PickleStream]] = ContextVar("makes a job's s
 
 class _Unpickler(pickle.Unpickler):
     def find_class(self, module_name: str, global_name: str, /) -> Any:
-        """Find a class or a function by the name that it had."""
-        found = super().find_class(_ONCE_A_MODULE.get(module_name, module_name), global_name)
+        """Find a class or a function, or what stands in for it in this process."""
+        found = super().find_class(module_name, global_name)
         return translation.for_unpickling(found)
 
 
 def unpickler_class() -> type[pickle.Unpickler]:
-    """Return the fastest class that opens pickles of this release."""
+    """Return the fastest class that opens a job's pickles."""
     return _Unpickler if translation.stand_ins else pickle.Unpickler
 
 
