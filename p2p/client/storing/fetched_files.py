@@ -64,7 +64,7 @@ class FetchedFiles:
                 with open(path, "wb") as file:
                     yield file
                 return
-            target = os.path.realpath(path)
+            target = os.path.realpath(path) if os.path.islink(path) else path
             hidden = rename.enter_context(renamed(target))
             with open(hidden, "wb") as file:
                 if mode is not None:

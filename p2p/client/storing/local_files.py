@@ -140,7 +140,8 @@ def fetch_below(
         contents = _read_ahead(client, [row for row, _ in some])
         with FetchedFiles(directory) as files:
             for (row, path), content in zip(some, contents, strict=True):
-                directory_for(path)
+                if not os.path.isdir(os.path.dirname(path)):
+                    directory_for(path)
                 with files.open(path) as file:
                     if content is None:
                         client.get(parts.get(row.name) or client.file(row.name), file.write, on_progress)
