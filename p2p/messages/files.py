@@ -221,7 +221,6 @@ class BlockPut(Struct, frozen=True, kw_only=True, array_like=True):
     copies: UInt = 0
     reason: LongText = ""
     code: FileReason = FileReason.NONE
-    unused: bool = False  # an earlier client must read this answer to get as far as its refusal
     sent_at_s: Finite | None = None
 
 

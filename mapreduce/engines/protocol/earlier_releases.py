@@ -6,11 +6,10 @@ give a wrong result.
 =========================  ===============================================================================
 a keeper of a queued job   elects a leader at once, since only a leader can record an end
 the leader                 fails the job in the proposal with which it takes over, so it grants nothing
-a worker                   does not take the plan, so it claims nothing from a leader of that release
 =========================  ===============================================================================
 
-The job then ends like any other that fails. So its cached results, its trace and a script's saved files
-stay. A job that had ended is not changed.
+No worker hears a leader of that release (`membership.features`). The job ends like any other that fails, so
+its cached results, its trace and a script's saved files stay. A job that had ended is not changed.
 """
 
 from __future__ import annotations

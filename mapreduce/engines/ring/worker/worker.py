@@ -32,7 +32,6 @@ from math import inf
 from typing import assert_never
 
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.earlier_releases import is_of_earlier_release
 from mapreduce.engines.protocol.effects import (
     Announce,
     CancelTask,
@@ -304,7 +303,7 @@ class Worker:
     def on_plan(self, job: str, plan: JobPlan, now: float) -> list[WorkerEffect]:
         """`FetchPlan` is done."""
         known = self._jobs.get(job)
-        if known is None or is_of_earlier_release(plan):
+        if known is None:
             return []
         known.take_plan(plan, self._view, now)
         self._share_out()

@@ -61,11 +61,3 @@ def test_a_finished_job_keeps_its_record_and_its_parts() -> None:
     upgrade(swarm, job, LEVEL - 1)
     swarm.run_for(5.0)
     assert (swarm.record(), swarm.holders(1, 0)) == (record, holders)
-
-
-def test_a_worker_takes_no_task_from_a_leader_of_that_release() -> None:
-    swarm = FakeSwarm(3)
-    job = swarm.submit(plan())  # to its leader, the job is of its own release
-    swarm.plans[job] = plan(level=LEVEL - 1)
-    swarm.run_for(5.0)
-    assert (swarm.record().stage, started_tasks(swarm)) == (0, 0)

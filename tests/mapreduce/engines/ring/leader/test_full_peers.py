@@ -12,7 +12,6 @@ from mapreduce.engines.ring.replicas.disks import IS_FULL
 from mapreduce.engines.ring.replicas.eligibility import HAS_META
 from mapreduce.engines.ring.replicas.placement import FAILING, FULL
 from mapreduce.errors import Cause
-from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan, plan_with, step
 
 MARK = (FULL, "1")
@@ -26,9 +25,7 @@ CACHE_REFUSED = Failure(kind="JobError", message="in any words", stated_cause=Ca
 
 def swarm_whose_only_gpu_is_on_a_full_peer() -> FakeSwarm:
     swarm = FakeSwarm(3)
-    for number in (0, 1):
-        swarm.change(number, meta=said_of_us())
-    swarm.change(2, meta=(MARK, GPU, *said_of_us()))
+    swarm.change(2, meta=(MARK, GPU))
     return swarm
 
 
@@ -84,7 +81,7 @@ def test_a_task_that_only_a_full_peer_may_run_waits_for_room_and_says_so() -> No
     stalls = [event.text for event in swarm.announced if isinstance(event, Stalled)]
     assert f"the disk is full on {{{node(2)}}}" in stalls[-1]
     swarm.outcome = lambda order, _peer: output_of(order)
-    swarm.change(2, meta=(GPU, *said_of_us()))
+    swarm.change(2, meta=(GPU,))
     assert swarm.commit().totals.failed_attempts == 0
 
 

@@ -18,7 +18,6 @@ from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.engines.ring.worker.outgoing import LARGE_BYTES
 from mapreduce.packing.specs.spec import JobPlan
-from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan, plan_with, step
 
@@ -36,7 +35,6 @@ def swarm_with(inputs: Sequence[StoredInput | None], *, task_s: float, speed: in
     swarm.task_s = task_s
     swarm.locate = lambda _splits, _replicas: list(inputs)
     for number in range(4):
-        swarm.change(number, meta=said_of_us())
         swarm.peers[node(number)].worker.on_link_speed(speed)
     return swarm
 
@@ -182,7 +180,7 @@ def test_a_holder_with_a_slow_link_is_spared_only_if_another_holds_the_input(
 ) -> None:
     swarm = swarm_with([block(f"{task}", *holders) for task in range(4)], task_s=0.1)
     swarm.peers[A].worker.on_link_speed(10)
-    swarm.change(0, meta=(*said_of_us(), (SLOW, "")))
+    swarm.change(0, meta=((SLOW, ""),))
     swarm.submit(converting(4))
     swarm.commit(limit_s=2.0)
     assert runners(swarm).keys() == {runner}
@@ -248,7 +246,7 @@ def test_a_peer_whose_second_place_is_lost_sends_its_parts_to_another() -> None:
 def test_a_peer_that_accepts_no_copies_keeps_no_part() -> None:
     swarm = swarm_with([block("0", A, size_bytes=1000 * MB)], task_s=0.05)
     swarm.change(0, weight=0.0)
-    swarm.change(1, meta=(*said_of_us(), (FULL, "")))
+    swarm.change(1, meta=((FULL, ""),))
     swarm.submit(converting(1))
     swarm.commit()
     assert swarm.runs(StageKind.MAP) == [(0, A)]

@@ -15,7 +15,6 @@ from mapreduce.engines.ring.leader.reducers import Reducers
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live
-from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan
 
@@ -27,7 +26,6 @@ def add_peer(swarm: FakeSwarm, slots: int) -> NodeId:
     number = len(swarm.peers)
     swarm.slots = slots
     swarm.join(number)
-    swarm.change(number, meta=said_of_us())
     swarm.peers[node(number)].worker.on_link_speed(10 * MB)
     return node(number)
 
@@ -128,7 +126,7 @@ def test_repairs_do_not_wait_for_the_copies_of_guests() -> None:
     guest = add_peer(swarm, 16)
     swarm.blocked.add(guest)
     swarm.run_until(lambda: len(copies(swarm)) == swarm.config.copies_in_flight)
-    swarm.change(2, meta=(*said_of_us(), (FULL, "1")))
+    swarm.change(2, meta=((FULL, "1"),))
     swarm.run_for(0.01)
     assert len(copies(swarm)) > swarm.config.copies_in_flight
 
@@ -137,7 +135,7 @@ def test_a_full_peer_is_not_invited() -> None:
     swarm = shuffling(1, 1, partitions=8, task_s=1.0)
     swarm.run_for(0.5)
     add_peer(swarm, 4)
-    swarm.change(2, meta=(*said_of_us(), (FULL, "1")))
+    swarm.change(2, meta=((FULL, "1"),))
     swarm.commit()
     assert not copies(swarm)
 

@@ -11,7 +11,6 @@ from mapreduce.engines.ring.leader.absent_peers import Absent
 from mapreduce.engines.ring.leader.room_watch import RoomWatch
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.packing.specs.spec import TaskFolder
-from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, Peer, node, plan
 
 
@@ -23,7 +22,7 @@ class FillingSwarm(FakeSwarm):
 
     def mark_all(self) -> None:
         for number in range(3):
-            self.change(number, meta=((FULL, "1"), *said_of_us()))
+            self.change(number, meta=((FULL, "1"),))
 
 
 def filled_during_a_job(peers: int = 3) -> FillingSwarm:

@@ -16,7 +16,6 @@ from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.leader import call_retries, recorded_tapes, stage_run
 from mapreduce.engines.ring.replicas.placement import DRAINING
 from mapreduce.reports.traces.journal import Journal
-from membership.features import said_of_us
 from tests.mapreduce.dividing_swarm import JOB, ROW_S
 from tests.mapreduce.engines.ring.leader.test_fragment_grants import kill
 from tests.mapreduce.engines.ring.worker.test_worker_job import only
@@ -35,7 +34,7 @@ def runner(swarm: SavingSwarm) -> int:
 
 
 def drain(swarm: SavingSwarm, number: int) -> None:
-    swarm.change(number, meta=((DRAINING, "1"), *said_of_us()))
+    swarm.change(number, meta=((DRAINING, "1"),))
     swarm.call(node(number), swarm.peers[node(number)].worker.drain(swarm.now))
 
 

@@ -12,7 +12,6 @@ from mapreduce.engines.protocol.record import JobStatus, StageKind
 from mapreduce.engines.ring.replicas import eligibility
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
 from mapreduce.packing.specs.spec import JobPlan, StepPlan
-from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, splits, step
 
 UNFIT = (("unfit", "1"),)
@@ -88,7 +87,7 @@ def current(peers: int, **has: str) -> FakeSwarm:
     """Peers of this release; n1="gpu=1" says what one has."""
     swarm = FakeSwarm(peers, slots=4)
     for number in range(peers):
-        swarm.change(number, meta=(*said_of_us(), (eligibility.HAS_META, has.get(f"n{number}", ""))))
+        swarm.change(number, meta=((eligibility.HAS_META, has.get(f"n{number}", "")),))
     return swarm
 
 

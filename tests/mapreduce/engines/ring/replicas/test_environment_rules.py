@@ -10,14 +10,13 @@ from mapreduce.engines.ring.replicas.environment_rules import (
     machine_text,
 )
 from mapreduce.packing.specs.spec import JobPlan, StepPlan
-from membership.features import said_of_us
 from membership.view import Member, NodeId, View
 
 PACKAGES = "ab" * 16
 
 
 def member(name: str, python: str, *lacks: str) -> Member:
-    meta = (*said_of_us(), (MACHINE_META, machine_text(python, name)), (LACKS_META, lacks_text(lacks)))
+    meta = ((MACHINE_META, machine_text(python, name)), (LACKS_META, lacks_text(lacks)))
     return Member(id=NodeId(name), address=f"{name}:1", incarnation=1, meta=meta if python else ())
 
 

@@ -15,7 +15,6 @@ from mapreduce.engines.ring.replicas.placement import (
     draw_target_lists,
     holders_ring,
 )
-from membership.features import said_of_us
 from membership.view import Member, View
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan
 
@@ -23,7 +22,7 @@ MB = 1_000_000
 
 
 def member(number: int, speed: int, survey: int = 1, key: str = LINK, zone: str = "") -> Member:
-    meta = (*said_of_us(), (key, Link(speed * MB, survey).note))
+    meta = ((key, Link(speed * MB, survey).note),)
     return Member(node(number), f"h{number}:1", zone=zone, meta=meta)
 
 

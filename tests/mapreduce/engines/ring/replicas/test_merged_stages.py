@@ -11,7 +11,6 @@ from mapreduce.engines.protocol.messages import HeldGroup
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.plan import BYTES_PER_PARTITION, weight_counter
-from membership.features import said_of_us
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan, plan_with, step
 
 PLAN = plan_with(plan(), step("main", 2, partitions=8, may_merge=True))
@@ -20,8 +19,6 @@ PLAN = plan_with(plan(), step("main", 2, partitions=8, may_merge=True))
 def reducing(weight_bytes: int = 1) -> tuple[FakeSwarm, list[e.RunTask]]:
     """Return a ring that has begun to reduce a large shuffle whose two map tasks weigh so much each."""
     swarm = FakeSwarm(6)
-    for number in range(6):
-        swarm.change(number, meta=said_of_us())
     counters = {weight_counter("main"): weight_bytes}
     swarm.outcome = lambda order, _: changed(output_of(order), size_bytes=1 << 22, counters=counters)
     swarm.submit(PLAN)

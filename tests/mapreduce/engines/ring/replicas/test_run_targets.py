@@ -12,7 +12,6 @@ from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.engines.protocol.record import Failure, StageKind
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, TargetList, TargetLists, Zone
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs, run_duties, with_ample_room
-from membership.features import said_of_us
 from membership.view import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
 
@@ -58,7 +57,6 @@ def mapped(*, replicas: int = 2, reduce_s: float = 8.0, free_bytes: int = 1 << 4
     """Five peers whose job has committed its maps."""
     swarm = FakeSwarm(5)
     for number in range(5):
-        swarm.change(number, meta=said_of_us())
         swarm.peers[node(number)].worker.on_free_bytes(free_bytes)
     swarm.duration = lambda order, _: reduce_s if order.setup.kind is StageKind.REDUCE else 0.05
     swarm.submit(plan(MAPS, PARTITIONS, replicas=replicas))
@@ -111,7 +109,7 @@ def test_two_copies_outlive_one_leader_after_another() -> None:
 @pytest.mark.parametrize("flag", [DRAINING, FULL])
 def test_the_copies_of_a_mapper_that_drains_or_fills_up_are_replaced(flag: str) -> None:
     swarm = mapped(reduce_s=2.0)
-    swarm.change(1, meta=(*said_of_us(), (flag, "1")))
+    swarm.change(1, meta=((flag, "1"),))
     swarm.run_for(0.5)
     swarm.kill(1, disk=False)
     swarm.kill(2, disk=False)

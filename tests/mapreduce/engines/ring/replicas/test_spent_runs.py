@@ -10,7 +10,6 @@ from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.engines.ring.replicas.spent_runs import spent_partitions
-from membership.features import said_of_us
 from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan
 
@@ -22,8 +21,6 @@ PEERS = 4
 def reducing(*, output_bytes: int = 1 << 19, partitions: int = 2) -> FakeSwarm:
     """Return a ring that has begun to reduce. Partition 0 takes a second, and the others twenty."""
     swarm = FakeSwarm(PEERS, slow_least_s=100.0)
-    for number in range(PEERS):
-        swarm.change(number, meta=said_of_us())
     swarm.outcome = lambda order, _: changed(output_of(order), size_bytes=output_bytes)
     swarm.duration = lambda order, _: 20.0 if order.setup.kind is StageKind.REDUCE and order.task else 1.0
     swarm.submit(plan(tasks=MAPS, partitions=partitions))
