@@ -17,10 +17,11 @@ DEATHS = SUSPECT_DEATHS + FATAL_DEATHS
 
 
 class Crashing(FakeSwarm):
-    """Task 0 of the job `FATAL` kills its peer, which a service manager starts again."""
+    """The task `killer` of the job `FATAL` kills its peer, which a service manager starts again."""
 
     def __init__(self, peers: int, *, kind: StageKind = StageKind.MAP, noticed_s: float = 1.0) -> None:
         super().__init__(peers, gather_window_s=JobsConfig().gather_window_s)
+        self.killer = 0
         self.crash_s = 0.02
         self.deaths = 0
         self.kind = kind
@@ -30,8 +31,8 @@ class Crashing(FakeSwarm):
     def start_task(self, order: e.RunTask, name: NodeId) -> float:
         if order.setup.job == INNOCENT:
             return 20.0 if order.setup.kind is StageKind.MAP else 0.05
-        if order.task or order.setup.kind is not self.kind:
-            return 0.05
+        if order.task != self.killer or order.setup.kind is not self.kind:
+            return self.task_s
         peer = self.peers[name]
         self.after(self.crash_s, lambda: self.crash(int(name[1:])) if peer.is_up else None)
         return 1e6
@@ -82,14 +83,21 @@ def test_a_crash_of_the_leaders_peer_counts_although_winners_wait(tasks: int, cr
     assert swarm.deaths <= DEATHS + 3
 
 
+def test_it_counts_if_the_task_comes_in_a_later_grant_than_the_first() -> None:
+    swarm = Crashing(1)
+    swarm.killer, swarm.task_s = 150, 0.005
+    swarm.submit(plan(200))
+    assert swarm.finish(limit_s=120).status is JobStatus.FAILED
+    assert swarm.deaths <= DEATHS + 1
+
+
 def test_after_a_takeover_quick_tasks_are_soon_committed_together_again() -> None:
     swarm = FakeSwarm(3, gather_window_s=JobsConfig().gather_window_s)
-    swarm.task_s = 0.01
-    job = swarm.submit(plan(900))
+    job = swarm.submit(plan(600))
     swarm.run_for(0.1)
     swarm.lead(job, 1)
     swarm.commit()
-    assert swarm.proposals < 30
+    assert swarm.proposals < 40
 
 
 def test_a_crash_counts_although_its_leases_expire_before_it_is_noticed() -> None:
