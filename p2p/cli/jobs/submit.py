@@ -118,9 +118,7 @@ def run_on_swarm(
     Returns:
         The exit code.
     """
-    from mapreduce.packing.user_code.environment import variables_of
     from mapreduce.reports.report.progress import Reporter
-    from mapreduce.system.own_secrets import hiding
     from p2p.cli.file_progress import FileProgress
     from p2p.client.receiving.download import Download
     from p2p.client.resubmitting.resubmission import Resubmission
@@ -155,10 +153,9 @@ def run_on_swarm(
             present = replace(present, timeout_s=max(0.1, round(client.contact.until - time.monotonic(), 1)))
         reporter.message(f"job {handle.id[:ID_CHARS]} is submitted; {submitted.where}")
         note = "; ".join(filter(None, notes))
-        with hiding(variables_of(options["env"] or {}).values()):  # from a script's standard error
-            return follow_job(
-                handle, present, reporter, label=label, reads_stdin=submitted.reads_stdin, note=note
-            )
+        return follow_job(
+            handle, present, reporter, label=label, reads_stdin=submitted.reads_stdin, note=note
+        )
 
     with interruptible(), contextlib.ExitStack() as stack:
         reporter = stack.enter_context(Reporter(quiet=following.quiet))

@@ -55,7 +55,10 @@ if __name__ == "__main__":
     with rr.Pool(1, on="ring", env=["SENT"]) as pool:
         pool.apply_async(fail, [1]).wait()
 """,
-    "script.py": "import sys\nprint(sys.argv[1])\nsys.exit(sys.argv[1] + ' /v1?token=query-made' + 'up')",
+    "script.py": """import os, sys
+print(sys.argv[1])
+sys.exit(f"{sys.argv[1]} {os.environ['SENT']} /v1?token=query-made{'up'}")
+""",
 }
 
 
@@ -93,7 +96,12 @@ class Site:
     def python(self, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
         options: dict[str, Any] = {"env": self._variables | variables, "cwd": self.project, "timeout": 120}
         return subprocess.run(
-            [sys.executable, *words], capture_output=True, text=True, check=False, **options
+            [sys.executable, *words],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            check=False,
+            **options,
         )
 
     def ask(self, *words: str) -> str:
@@ -120,14 +128,19 @@ def test_secrets_of_six_kinds_reach_no_log_history_report_or_dashboard(site: Sit
         ("dataset.py",),
         ("dataset.py", "ring"),
         ("pool.py",),
-        (*cli, "each", f"echo {key}; echo {key} >&2; false # {{}}", "in.txt"),
-        (*cli, "launch", "script.py", key),
+        (*cli, "each", "--env=SENT", f"echo {key}; echo {key} $SENT >&2; false # {{}}", "in.txt"),
+        (*cli, "launch", "--env=SENT", "script.py", key),
     ]:
         done = site.python(*words, **CLIENT)
         assert "***" in done.stderr, done.stderr
         assert ESCAPE not in done.stderr or words == ("pool.py",)  # a call's output is the script's own
         assert done.stdout == (f"{key}\n" if {"each", "launch"} & set(words) else "")
         texts[" ".join(words)] = done.stderr
+
+    detached = site.python(*cli, "python", "--detach", "--env=SENT", "--share=.", "script.py", key, **CLIENT)
+    attached = site.python(*cli, "attach", detached.stdout.strip(), **CLIENT)
+    assert attached.stdout == f"{key}\n", detached.stderr + attached.stderr
+    texts["attach"] = attached.stderr
 
     texts["history"] = site.ask("history", "--jobs", "--format=json")
     texts["local history"] = site.ask("history", "--local", "--jobs", "--format=json")
