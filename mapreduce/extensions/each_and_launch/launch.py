@@ -74,6 +74,7 @@ from mapreduce.plan import (
 )
 from mapreduce.records.inputs.names import shown
 from mapreduce.system.excerpts import WholeLines, last_drawn
+from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.sharing.paths import VARIABLE as SHARE_VARIABLE
 from mapreduce.tasks.temporary import script_start
 from mapreduce.tasks.temporary.listing import temporary_files
@@ -141,9 +142,10 @@ class Script:
                 life = _held.enter_context(task.lock("life"))
                 break
             time.sleep(1.0)
+        mask = own_mask({name: os.environ.get(name, "") for name in self.variables})  # `attach` lacks them
         with _temporary_directory() as top, _temporary_directory() as staging:
             for row in _logged(self._rows(os.path.abspath(top), os.path.abspath(staging), life)):
-                yield None, row
+                yield None, ("stderr", mask.printed(row[1])) if row[0] == "stderr" else row
 
     def _restore_times_and_modes(self, here: str) -> None:
         """A peer stores all inputs as private. But one that the script changes returns with its mode."""

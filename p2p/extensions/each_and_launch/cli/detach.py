@@ -247,7 +247,7 @@ def _script(
     )
     return DetachedScript(
         job=job_id,
-        words=(command.label,),
+        words=(command.label, *command.arguments),  # here `with_secrets` finds a key among them
         inputs=(SIDE_FILE,),
         imports=tuple(command.imports),
         variables=variables,
