@@ -33,6 +33,7 @@ from mapreduce.engines.kept.file_contents import digest_of
 from mapreduce.engines.kept.parts import FORMAT, Note, Part, Record, StepReuse, digest
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.system.changes.stamps import stamp_of
+from mapreduce.system.git_ignore import hide_from_git
 from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.whole_files import discard, renamed
 from mapreduce.system.work_directory import WorkDirectory
@@ -91,6 +92,7 @@ class KeptDirectory:
 
     def __init__(self, path: str | os.PathLike[str], ttl_s: float) -> None:
         self._root = os.path.join(os.path.realpath(path), f"kept-{FORMAT}")
+        hide_from_git(os.path.dirname(self._root))
         self._ttl_s = ttl_s
         self._temporary: WorkDirectory | None = None
         self._checked: dict[str, tuple[int, ...]] = {}  # the parts that this process has read whole
@@ -253,6 +255,7 @@ class KeptDirectory:
         while True:  # ends: it repeats only after somebody has removed the name
             try:
                 os.makedirs(os.path.dirname(path), exist_ok=True)
+                hide_from_git(os.path.dirname(self._root))
                 lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o666)
             except OSError as error:
                 if isinstance(error, FileNotFoundError) and os.path.isdir(self._root):

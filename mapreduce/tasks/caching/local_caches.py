@@ -18,6 +18,7 @@ from urllib.parse import quote, unquote
 
 from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.system import durable
+from mapreduce.system.git_ignore import hide_from_git
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.caching.result_entries import Entry, Summary, entries_of_notes, first_results, summed
 from mapreduce.tasks.caching.result_logs import LOG, LogReader, claimed, make_folder, summary_of_log
@@ -56,6 +57,7 @@ class LocalCaches:
 
     def __init__(self, root: str | os.PathLike[str]) -> None:
         self._root = os.path.join(os.path.realpath(root), "caches")
+        hide_from_git(os.path.dirname(self._root))
 
     def names(self) -> list[str]:
         """Return the names of the caches that have files."""
@@ -171,6 +173,7 @@ class LocalCaches:
             with self._explained():
                 while True:  # repeats only after somebody has removed the cache
                     make_folder(self._folder(name))
+                    hide_from_git(os.path.dirname(self._root))
                     file = stack.enter_context(open(os.path.join(self._folder(name), lock), "a+b"))
                     try:
                         fcntl.flock(file, how)
