@@ -194,6 +194,7 @@ class Definition:
     """The values of a function's free variables when it was given to a dataset.
 
     Attributes:
+        function: The dataset was given this function.
         asks_for_path: The function may read `task.input_path`.
         asks_for_task: It may read `task.task_id`.
     """
@@ -202,7 +203,7 @@ class Definition:
     _latest_of_variable: ClassVar[WeakValueDictionary[Variable, Definition]] = WeakValueDictionary()
 
     def __init__(self, function: Any, place: str) -> None:
-        self._function = function
+        self.function = function
         self._place = place
         self._values = _free_values(function)
         if self._values:
@@ -234,10 +235,10 @@ class Definition:
                 )
 
     def _check_function(self) -> None:
-        latest = self._latest.get(id(self._function.__code__)) if self._values else None
+        latest = self._latest.get(id(self.function.__code__)) if self._values else None
         if latest is None or latest is self:
             return
-        now = _free_values(self._function)
+        now = _free_values(self.function)
         for name, then in self._values.items():
             if _differ(then, now.get(name, then)) and _differ(then, latest._values.get(name, then)):
                 raise JobDefinitionError(

@@ -25,7 +25,7 @@ from itertools import count
 from types import BuiltinMethodType, CodeType, FunctionType, MethodType, ModuleType
 from typing import Any, ClassVar
 
-from mapreduce.packing.user_code.code import JOB_MODULE, MAIN, carried_namespace, module_name, namespace
+from mapreduce.packing.user_code.code import MAIN, carried_namespace, namespace, script_name
 from mapreduce.packing.user_code.decorated import wrapped_reduction
 from mapreduce.packing.user_code.imported_names import note_code
 from mapreduce.packing.user_code.own_objects import bound_reduction
@@ -189,16 +189,7 @@ def _name_of(main: ModuleType) -> str:
     Else a pickle from a task would import it a second time here, and start the job again where no guard
     keeps it from that.
     """
-    spec = getattr(main, "__spec__", None)
-    file = getattr(main, "__file__", None)
-    if spec is not None:
-        name: str = spec.name
-    elif isinstance(file, str):
-        name = module_name(file)
-    else:
-        return MAIN
-    if name == JOB_MODULE or name.rpartition(".")[2] == MAIN:
-        return MAIN
+    name = script_name()
     return name if sys.modules.setdefault(name, main) is main else MAIN
 
 

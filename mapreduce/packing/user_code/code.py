@@ -10,7 +10,8 @@ name as an alias, because jobs stored by earlier releases refer to it.
 
 *A script or notebook* that calls `Job.run` is not executed again, since it may have no `__main__` guard. What
 the job needs from `__main__` is pickled by value (`mapreduce.packing.user_code.by_value`), and loaded into a
-module with the script's own name.
+module with the script's own name. Only if the job's code itself imports the script is the rest taken from its
+file (`plan_script`).
 
 *Name clashes.* A file beside the job, such as string.py, never hides a module of the standard library or one
 of our dependencies: we import that module before the job's directory is put on the path. Python lets a
@@ -72,8 +73,10 @@ __all__ = [
     "name_of",
     "namespace",
     "own_modules",
+    "plan_script",
     "python_files",
     "replace_job",
+    "script_name",
     "unpack",
 ]
 
@@ -154,6 +157,8 @@ class _Process:
     Attributes:
         job_module: It names the module of the loaded job file, or is "".
         carried: This module holds what came by value.
+        imports_script: The job's code has an import of the script.
+        stub: Unless something came by value, this empty module has the script's name.
         optimize: The process that has packed the job ran at this level of `python -O`.
         covered: The job's modules have taken the names of these modules, which are restored afterwards.
     """
@@ -162,6 +167,8 @@ class _Process:
         self.loading_depth = self.optimize = 0
         self.job_module = ""
         self.carried: ModuleType | None = None
+        self.imports_script = False
+        self.stub: ModuleType | None = None
         self.covered: dict[str, ModuleType] = {}
         self.path_entries: tuple[str, ...] = ()
         self.modules_before: frozenset[str] = frozenset()
@@ -223,6 +230,20 @@ def module_name(path: str) -> str:
     return stem if is_reached else JOB_MODULE
 
 
+def script_name() -> str:
+    """Return the name by which the running script can be imported, `MAIN` if there is none."""
+    main = sys.modules[MAIN]
+    spec = getattr(main, "__spec__", None)
+    file = getattr(main, "__file__", None)
+    if spec is not None:
+        name: str = spec.name
+    elif isinstance(file, str):
+        name = module_name(file)
+    else:
+        return MAIN
+    return MAIN if name == JOB_MODULE or name.rpartition(".")[2] == MAIN else name
+
+
 def _put_in_place(module: ModuleType) -> None:
     """Have a module found by its name, until the next job comes."""
     name = module.__name__
@@ -249,6 +270,7 @@ def carried_namespace(name: str, attributes: dict[str, Any]) -> dict[str, Any]:
         attributes: A new module gets these attributes, such as `__file__`.
     """
     if _process.carried is None:
+        _remove_stub()
         _process.carried = ModuleType(name)
         vars(_process.carried).update(attributes, __getattr__=_rest_of(name))
         if name != MAIN:  # `mapreduce.tasks.descendants` decides whether to replace the main module
@@ -257,16 +279,42 @@ def carried_namespace(name: str, attributes: dict[str, Any]) -> dict[str, Any]:
     return vars(_process.carried)
 
 
+def plan_script(hexadecimal_name: str, is_imported: bool) -> None:
+    """Say whether the job that is being opened imports the script. If not, nothing in this process may.
+
+    Args:
+        hexadecimal_name: It is the script's name as a module. As plain text it would make the script travel.
+    """
+    if not is_loading():
+        return
+    name = bytes.fromhex(hexadecimal_name).decode()
+    _process.imports_script = is_imported
+    if not is_imported and name not in sys.modules and "." not in name:
+        _process.stub = sys.modules[name] = ModuleType(name)
+        vars(_process.stub).update(__spec__=spec_without_file(name), __getattr__=_rest_of(name))
+
+
+def _remove_stub() -> None:
+    if _process.stub is not None and sys.modules.get(_process.stub.__name__) is _process.stub:
+        del sys.modules[_process.stub.__name__]
+    _process.stub = None
+
+
 def _rest_of(name: str) -> Callable[[str], Any]:
     """Return a module's `__getattr__`: what no function of the job refers to is taken from the module's file.
 
-    A pickle may name a class of it, or another module may import something from it.  The file is executed for
-    that, as far as it goes without its job.
+    That needs an import of the script in the job's code. The file is then executed as far as it goes without
+    its job. A pickle that names a class must not cause that, since the script would repeat its work.
     """
     rest: ModuleType | None = None
 
     def get(attribute: str) -> Any:
         nonlocal rest
+        if not _process.imports_script and not attribute.startswith("__"):
+            raise AttributeError(
+                f"{attribute} of your script was not sent, and workers do not run the script: name it in "
+                "one of your functions, or define it in a module that you import"
+            )
         if rest is None and not attribute.startswith("__") and name != MAIN and "." not in name:
             from importlib.machinery import PathFinder
             from importlib.util import module_from_spec
@@ -309,7 +357,9 @@ def replace_job(*entries: str) -> None:
         sys.modules.pop(name, None)
     if _process.carried is not None and sys.modules.get(_process.carried.__name__) is _process.carried:
         del sys.modules[_process.carried.__name__]
+    _remove_stub()
     sys.modules.update(_process.covered)
+    _process.imports_script = False
     _process.job_module = ""
     _process.carried = None
     _process.covered = {}

@@ -222,6 +222,7 @@ class Groundwork:
         note_complete(self._whole_nodes)
 
     def _right_table(self, node: Node) -> RightTable:
+        from mapreduce.packing.user_code.state.row_files import holding_rows
         from mapreduce.steps.step_joins import fits_columns, write_side_file
 
         path = os.path.join(self._stack.enter_context(WorkDirectory()), "right")
@@ -230,6 +231,10 @@ class Groundwork:
         with result:
             write_side_file(result._blocks(), path)
             fits = flow.form is Form.TABLES or fits_columns(result._blocks(), flow.form is not Form.PAIRS)
+        nodes = in_order([node])
+        items = [one.inputs.items.values for one in nodes if isinstance(one, Read) and one.inputs.items]
+        functions = [definition.function for one in nodes for definition in one.definitions]
+        self._stack.enter_context(holding_rows(path, items, functions))
         return RightTable(path, flow.form, fits)
 
     def compiler(self, window: Window | None = None) -> Compiler:

@@ -17,7 +17,8 @@ from functools import cached_property
 from types import FunctionType
 
 from mapreduce.packing.user_code.changed_globals import Globals, changed_globals, sendable
-from mapreduce.packing.user_code.state.definitions import module_of
+from mapreduce.packing.user_code.code import MAIN
+from mapreduce.packing.user_code.state.definitions import module_of, under_its_name
 from mapreduce.packing.user_code.state.library_changes import Change, assigned_values, changes_in_libraries
 from mapreduce.packing.user_code.state.library_settings import (
     OPTIMIZATION,
@@ -31,6 +32,7 @@ from mapreduce.packing.user_code.state.reach import (
     Walk,
     reach,
 )
+from mapreduce.packing.user_code.state.row_files import definitions_in
 from mapreduce.packing.user_code.state.seeding import seeds_generators
 from mapreduce.planned import PlannedJob
 
@@ -47,7 +49,7 @@ class Capture:
         found: It holds the code, modules and libraries that the functions reach.
         file, is_new, job: See `changed_globals`.
         is_sent: Workers get the capture, so it includes the settings that they may hold from earlier jobs.
-        row_classes: A shuffle sends these classes of the job's items by name.
+        row_classes: Tasks send these classes and functions of the job's items by name.
         copied_generators: Each worker gets a copy of the random generators with these names.
         module_objects: The walk has met these objects in imported modules.
     """
@@ -57,7 +59,7 @@ class Capture:
     is_new: bool = False
     job: PlannedJob | None = None
     is_sent: bool = False
-    row_classes: Sequence[type] = ()
+    row_classes: Sequence[object] = ()
     copied_generators: Sequence[str] = ()
     module_objects: Iterable[object] = ()
 
@@ -123,9 +125,10 @@ class JobWalk:
         found = self._walk.run([("", job.without_inputs())])
         # Before the items are walked: each of them may well have a generator of its own.
         generators = [name for name, generator in found.generators.items() if not found.writes(generator)]
-        classes_of_job = set(found.classes)
+        of_job = {*found.classes, *found.functions}
         self._walk.most_copied = None
-        self._walk.run([("", ([step.inputs for step in job.steps.values()], records))])
+        inputs = [step.inputs for step in job.steps.values()]
+        self._walk.run([("", (inputs, records, definitions_in(job.side_files.values())))])
         self._walk.most_copied = MAX_SEARCHED_ITEMS
         continues_program = any(
             name.startswith(
@@ -144,7 +147,9 @@ class JobWalk:
             job=None if continues_program else job,
             is_sent=True,
             row_classes=[
-                kind for kind in found.classes if kind not in classes_of_job and _is_sent_by_name(kind)
+                one
+                for one in (*found.classes, *found.functions)
+                if one not in of_job and _is_sent_by_name(one)
             ],
             copied_generators=generators,
             module_objects=self._walk.module_objects(),
@@ -182,5 +187,7 @@ def _is_of_pickler(value: object) -> bool:
     return type(value) is FunctionType and module_of(value).partition(".")[0] == "cloudpickle"
 
 
-def _is_sent_by_name(kind: type) -> bool:
-    return issubclass(kind, Enum | tuple) or is_dataclass(kind)
+def _is_sent_by_name(one: type | FunctionType) -> bool:
+    if module_of(one) == MAIN and under_its_name(one) is one:  # a worker cannot import it
+        return True
+    return isinstance(one, type) and (issubclass(one, Enum | tuple) or is_dataclass(one))

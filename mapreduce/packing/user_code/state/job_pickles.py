@@ -5,6 +5,7 @@ Shell: looks at the modules of this process, and warns.
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -15,6 +16,7 @@ from operator import getitem
 from typing import Any
 
 from mapreduce.packing.user_code.by_reference import packed_value
+from mapreduce.packing.user_code.code import MAIN, plan_script, script_name
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.revised import updating
 from mapreduce.packing.user_code.state.bytecode import uses_of
@@ -200,7 +202,19 @@ def _pickled(job: PlannedJob, capture: Capture, met: list[object] | None, named:
         )
     if _reseeds.get():
         content = Deferred(getitem, (reseeding_call(seeds=capture.seeds), content), 1)
+    if plan := _plan_for_script(capture):
+        content = Deferred(getitem, (plan, content), 1)
     return packed_value(content, met, _sentinels(found) | named)
+
+
+def _plan_for_script(capture: Capture) -> Deferred | None:
+    """Return the call that tells workers whether they may import the script, if they could."""
+    name = script_name()
+    main = sys.modules[MAIN]
+    is_also_a_module = sys.modules.get(name, main) is not main
+    if name == MAIN or is_also_a_module or capture.file is not None:
+        return None
+    return Deferred(plan_script, name.encode().hex(), name in capture.found.imported)
 
 
 def _with_empty_names(job: PlannedJob, found: Reach) -> PlannedJob:

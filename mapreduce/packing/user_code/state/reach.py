@@ -107,6 +107,7 @@ class Reach:
             `__subclasses__`.
         copied_types: These are the types of the objects that travel by value.
         library_functions: The walk has stopped at these installed functions.
+        imported: Import statements of the user's code name these modules.
         libraries: It names the installed or missing modules of all that the walk has met.
         places: It maps the globals of imported modules that the code names to their values in this process.
         named: It lists all values that have a name.
@@ -124,6 +125,7 @@ class Reach:
         self.copied_types: list[type] = []
         self.modules: dict[str, None] = {}
         self.library_functions: list[FunctionType] = []
+        self.imported: set[str] = set()
         self.libraries: set[str] = set()
         self.places: dict[GlobalName, Any] = {}
         self.named: list[Named] = []
@@ -454,6 +456,7 @@ class Walk:
             name = resolve_name("." * statement.level + statement.module, package)
         except ImportError:  # the task fails there, or catches it
             return
+        self.found.imported.update([name, *(f"{name}.{attribute}" for attribute in statement.names)])
         top = name.partition(".")[0]
         is_at_hand = top in sys.modules or top in held_sources.held()
         if is_own(top) and (is_at_hand or any(map(is_users_file, places_of(top)[:1]))):
