@@ -16,12 +16,12 @@ import os
 import re
 import shutil
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from glob import glob
 from typing import NamedTuple
 
 from mapreduce.extensions.each_and_launch.command_rows import is_below, path_for
-from mapreduce.packing.specs.bundling import files_of_script
+from mapreduce.packing.specs.bundling import files_of_script, keys_of_script
 from mapreduce.packing.specs.user_code_files import Imports
 from mapreduce.packing.user_code.code import Code
 from mapreduce.system.changes.digest_cache import fast_digest
@@ -77,7 +77,7 @@ class Mentions(NamedTuple):
         functions: It holds the definitions of the exported bash functions that the command uses.
         variables: It names the environment variables that the command or its files may read.
         files: It lists the files below the current directory, including the modules beside Python scripts.
-        imported: It lists those of `files` that are included only because a Python script imports them.
+        keys: It lists the key files among `files` that are included only because of a script's package.
         beside: It lists the words that hold a placeholder, and so may name a file beside each input.
         unsent: It lists the folders that the command names, and the files and folders that its scripts name.
         elsewhere: It lists the paths of programs and other files, including those that its scripts name.
@@ -86,7 +86,7 @@ class Mentions(NamedTuple):
     functions: str
     variables: list[str]
     files: list[str]
-    imported: list[str]
+    keys: list[str]
     beside: list[str]
     unsent: list[str]
     elsewhere: list[str]
@@ -101,8 +101,8 @@ def mentions_of(command: str) -> Mentions:
 
     sent = sorted(path for path in paths if is_below(path) and os.path.isfile(path))
     elsewhere = sorted(filter(os.path.isfile, map(_resolved, paths.difference(sent))))
-    imported = [path for path in _modules_beside(sent) if path not in sent]
-    sent += imported
+    keys = [path for path in _modules_beside(sent, keys_of_script) if path not in sent]
+    sent += [path for path in _modules_beside(sent) if path not in sent]
     elsewhere += _modules_beside(elsewhere)
 
     for script in filter(_is_script, sent):
@@ -115,7 +115,7 @@ def mentions_of(command: str) -> Mentions:
         functions=functions,
         variables=_variables(shell_code, sent + elsewhere),
         files=sent,
-        imported=imported,
+        keys=keys,
         beside=sorted(word for word in _expandable_words(reading_code) if "{" in word),
         unsent=sorted(path for path in paths if path.strip("./") and is_below(path) and os.path.exists(path)),
         elsewhere=elsewhere,
@@ -173,13 +173,15 @@ def _resolved(word: str) -> str:
     return shutil.which(word) or word
 
 
-def _modules_beside(paths: Iterable[str]) -> list[str]:
+def _modules_beside(
+    paths: Iterable[str], files_of: Callable[[str], list[str]] = files_of_script
+) -> list[str]:
     """Return the files that the Python scripts among these paths import from their own folders."""
     modules = []
     for path in paths:
         if path.endswith(".py"):
             folder = os.path.dirname(path)
-            modules += [os.path.join(folder, name) for name in files_of_script(path)]
+            modules += [os.path.join(folder, name) for name in files_of(path)]
     return modules
 
 

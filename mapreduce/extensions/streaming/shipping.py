@@ -18,13 +18,13 @@ from urllib.parse import unquote, urlsplit
 
 from mapreduce.errors import UsageError
 from mapreduce.extensions.streaming.words import PIPE, command_words
-from mapreduce.packing.specs.bundling import files_of_script
-from mapreduce.packing.specs.ignored_files import announce_ignored
+from mapreduce.packing.specs.bundling import files_of_script, keys_of_script
 from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url, shown
 from mapreduce.records.inputs.streams import open_stored
 from mapreduce.system.exclusions import without_excluded
+from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.warning_lines import warn
 
@@ -126,11 +126,16 @@ class JobFiles:
         directory, name = os.path.split(path)
         paths = {name: path}
         if name.endswith(".py"):
-            imported = self._sendable(directory, [inner for inner in files_of_script(path) if inner != name])
-            paths |= imported
-            if self._remote:
-                announce_ignored(imported.values())
+            keys = self._unnamed_keys(path) if self._remote else []
+            warn_of_key_files((os.path.join(directory, key) for key in keys), "-file")
+            files = (inner for inner in files_of_script(path) if inner != name and inner not in keys)
+            paths |= self._sendable(directory, files)
         return self._add_together(paths) + name
+
+    def _unnamed_keys(self, script: str) -> list[str]:
+        directory = os.path.dirname(script)
+        keys = keys_of_script(script)
+        return [key for key in keys if os.path.realpath(os.path.join(directory, key)) not in self._names]
 
     def _sendable(self, directory: str, names: Iterable[str]) -> dict[str, str]:
         """Return {name: path} of these files of a directory, without those that must stay on this machine."""

@@ -7,8 +7,8 @@ job without a file (by module, or by value) starts from the imports in its pickl
 library may import. It sends a folder only if the job computes imports.
 
 A package travels with all its Python files, and with its other files as far as they fit, except hidden and
-excluded ones. For a ring, `mapreduce.packing.specs.shipments` adds the modules that are elsewhere, and the
-installed packages.
+excluded ones, and key files (`mapreduce.packing.specs.held_back`). For a ring,
+`mapreduce.packing.specs.shipments` adds the modules that are elsewhere, and the installed packages.
 
 Bundling only imported modules keeps a job file in a home directory from pulling in the whole directory, and
 makes the digest change only when the job does.
@@ -33,7 +33,7 @@ from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.packing.specs import environments
-from mapreduce.packing.specs.ignored_files import announce_ignored
+from mapreduce.packing.specs.held_back import key_files_among, listing_of, unnamed
 from mapreduce.packing.specs.pickled_words import imports_among, words_in
 from mapreduce.packing.specs.spec import JobCode, JobEnvironment
 from mapreduce.packing.user_code.code import OUR_PACKAGES, Code, is_installed, own_modules
@@ -63,10 +63,12 @@ def bundle(code: Code, imports: Collection[str] = ()) -> JobCode:
     Raises:
         JobDefinitionError: a file cannot be read, or they are more than `MAX_FILES` or `MAX_BYTES`.
     """
-    files, named = collected(code, (), MAX_FILES, MAX_BYTES, imports)
+    files, named, held_back = collected(code, (), MAX_FILES, MAX_BYTES, imports)
     own = {path.partition("/")[0].partition(".")[0] for path in files}
     contents = {name: content_of(one) for name, one in files.items()}
-    return assembled(code, contents, environments.described(code.environment, named - own))
+    return assembled(
+        code, contents | listing_of(held_back), environments.described(code.environment, named - own)
+    )
 
 
 def root_of(code: Code) -> str:
@@ -80,8 +82,8 @@ def collected(
     max_files: int,
     max_bytes: int,
     imports: Collection[str] = (),
-) -> tuple[dict[str, bytes | Path], set[str]]:
-    """Return the own files that a job sends, and the top-level modules that it may import.
+) -> tuple[dict[str, bytes | Path], set[str], dict[str, str]]:
+    """Return the own files that a job sends, the top-level modules that it may import, and its unsent keys.
 
     Args:
         more: Each entry has a further top-level name, its file or directory, and the files of it that the job
@@ -110,11 +112,14 @@ def collected(
     for package in packages:
         collector.add_package(*package)
     files = collector.with_data()
-    unasked = [name for name in files if name in collector.guessed or _is_unasked(name)]
-    announce_ignored(collector.paths[name] for name in unasked if name not in reached)
+    held_back = unnamed(collector.key_files(reached, code.job), code.job)
     # If its import is optional, nothing else would show that tasks run without the module.
     warn_of_excluded(path for name, path in reached.items() if exclusions.covers(path, name))
-    return files, collector.looked_for
+    return (
+        {name: one for name, one in files.items() if name not in held_back},
+        collector.looked_for,
+        held_back,
+    )
 
 
 def files_of_script(script: str) -> list[str]:
@@ -123,18 +128,21 @@ def files_of_script(script: str) -> list[str]:
     Raises:
         JobDefinitionError: a file cannot be read, or they are more than `MAX_FILES` or `MAX_BYTES`.
     """
+    return sorted(_collector_of(script).with_data())
+
+
+def keys_of_script(script: str) -> list[str]:
+    """Return those of the `files_of_script` that travel only if the user names them."""
+    collector = _collector_of(script)
+    collector.with_data()
+    return sorted(collector.key_files())
+
+
+def _collector_of(script: str) -> _Collector:
     root = os.path.realpath(os.path.dirname(script))
     collector = _Collector(root, MAX_FILES, MAX_BYTES, is_excluded=lambda _path, _name: False)
     collector.add_job_file(script, [])
-    return sorted(collector.with_data())
-
-
-def _is_unasked(name: str) -> bool:
-    """Whether a file travels only because it is in a package: it is no module that has been imported."""
-    if not name.endswith((".py", ".so")):
-        return "/" in name
-    module = name.partition(".")[0].removesuffix("/__init__").replace("/", ".")
-    return "/" in name and module not in sys.modules
+    return collector
 
 
 class _Collector:
@@ -149,8 +157,6 @@ class _Collector:
     Attributes:
         paths: It maps each file's name to its path on this machine.
         looked_for: The job may import these top-level names.
-        guessed: These files travel only because a word in the pickle names them, or because later jobs may
-            need them.
     """
 
     def __init__(
@@ -163,7 +169,6 @@ class _Collector:
     ) -> None:
         self.paths: dict[str, str] = {}
         self.looked_for = set(OUR_PACKAGES)
-        self.guessed: set[str] = set()
         self._root = root
         self._inside = os.path.join(root, "")
         self._max_files = max_files
@@ -190,20 +195,16 @@ class _Collector:
             only_mentioned = [word for word in mentioned - self.looked_for if any(_sources(self._root, word))]
             elsewhere = set(reached).difference(self.paths.values())
             sources = chain(self._sources.values(), map(bytes_in, elsewhere))
-            imported = set(self.paths)
             if only_mentioned and (COMPUTED in imports or computes_imports(pickled, sources)):
                 self._follow(only_mentioned)
             else:
                 self._follow(word for word in only_mentioned if _is_single_module(self._root, word))
-            self.guessed = self.paths.keys() - imported
         self.looked_for.update(words.intersection(sys.modules) - {"__main__"})
 
     def add_extra_modules(self, modules: Collection[str]) -> None:
         """Add those that are in the root, and what they import from there."""
         if modules and not is_installed(self._root):
-            needed = set(self.paths)
             self._follow(self._names_beside.intersection(modules))
-            self.guessed |= self.paths.keys() - needed
 
     def add_package(self, top: str, place: str, reached: Mapping[str, str]) -> None:
         """Add the sources of a top-level module or package that may be anywhere, if all of them fit."""
@@ -236,6 +237,10 @@ class _Collector:
         self._add_data(files, self._folders - self._regular_packages, MAX_FILES, MAX_BYTES)
         self._add_data(files, self._regular_packages, self._max_files, self._max_bytes)
         return files
+
+    def key_files(self, needed: Collection[str] = (), pickled: bytes = b"") -> dict[str, str]:
+        """Return the paths of those among the gathered files; see `key_files_among`."""
+        return key_files_among(self.paths, self._sources, needed, pickled)
 
     @cached_property
     def _names_beside(self) -> set[str]:

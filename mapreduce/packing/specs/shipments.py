@@ -35,6 +35,7 @@ from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.packing.specs import bundling, environments
+from mapreduce.packing.specs.held_back import listing_of
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.packing.specs.package_choice import ANY
 from mapreduce.packing.specs.spec import MAX_IMPORTS, MAX_PINS, JobCode, Package
@@ -95,7 +96,9 @@ class Shipment:
         self._installed: dict[str, Installed] = {}
         root = bundling.root_of(code)
         imports = Imports(code, root, self._more)
-        files, _ = bundling.collected(code, _own(imports), MAX_OWN_FILES, MAX_OWN_BYTES, self._more)
+        files, _, held_back = bundling.collected(
+            code, _own(imports), MAX_OWN_FILES, MAX_OWN_BYTES, self._more
+        )
         own = {_top(name) for name in files}
         covered = own | {module.partition(".")[0] for module, _ in imports.installed} - ENGINE_MODULES
         environment = environments.described(code.environment, imports.tops - covered)
@@ -126,7 +129,7 @@ class Shipment:
             places=tuple(places.items())[:MAX_IMPORTS],
             compiled_for=own_processor() if is_compiled else "",
         )
-        self.code = bundling.assembled(code, inline, environment)
+        self.code = bundling.assembled(code, inline | listing_of(held_back), environment)
 
     @cached_property
     def plain(self) -> JobCode:

@@ -23,10 +23,11 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
 from mapreduce.errors import UsageError
+from mapreduce.system.key_files import holds_private_key
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.sharing.outside import alias_of, is_system_folder, split_at_wildcard
-from mapreduce.system.sharing.patterns import is_machines_own, matches, may_match_below
+from mapreduce.system.sharing.patterns import is_machines_own, matches, may_match_below, names_key_file
 
 __all__ = [
     "SharedPaths",
@@ -206,6 +207,12 @@ class SharedPaths:
             return not self.holds_private_files(top) or matches(os.curdir, os.path.relpath(path, top))
         return self.names(path) or any(matches(pattern, rest) for pattern, rest in self._trials(path))
 
+    def takes_key_file(self, path: str) -> bool:
+        """Whether the user has named a path or its folder, so that it travels even if it is a key file."""
+        if self.is_readonly(path):
+            return not any(is_below(path, top) and self.holds_private_files(top) for top in self.readonly)
+        return self.names(path) or any(names_key_file(pattern, rest) for pattern, rest in self._trials(path))
+
     def copies_back(self, path: str) -> bool:
         """Whether what a task writes at a name goes to the client."""
         return (any(self._trials(path)) or self.names(path)) and not self.is_readonly(path)
@@ -221,7 +228,7 @@ class SharedPaths:
             base = self.location(path.removesuffix(rest))
             folders = (os.path.join(base, part) for part in with_parents(rest))
             if fits(pattern, rest) and not any(map(is_machines_own, folders)):
-                return False
+                return not self.takes_key_file(path) and holds_private_key(self.location(path))
         return True
 
     def _trials(self, path: str) -> Iterator[tuple[str, str]]:

@@ -6,6 +6,9 @@ A hidden name is taken only by a part that begins with a dot. But an empty hidde
 nothing to hide, and goes with its folder. So does the `.DS_Store` that the Finder leaves everywhere: a script
 that lists the folder passes its name to the calls.
 
+A key file (`mapreduce.system.key_files`) is taken only by a part that spells its name, or a name of keys such
+as `*.env` or `*.pem`. Its content does not show in `matches`; see `SharedPaths.leaves_out`.
+
 Shell: some tests of a location read the disk. Matching goes by spelling, so all machines agree.
 """
 
@@ -15,6 +18,8 @@ import os
 import stat
 from collections.abc import Sequence
 from fnmatch import fnmatchcase
+
+from mapreduce.system.key_files import KEY_ENDINGS, is_key_name
 
 __all__ = [
     "FINDERS_FILE",
@@ -26,6 +31,7 @@ __all__ = [
     "may_be_data",
     "may_be_needed",
     "may_match_below",
+    "names_key_file",
     "up_to_hidden",
 ]
 
@@ -47,9 +53,16 @@ def may_match_below(pattern: str, folder: str) -> bool:
     return _matches(_parts(pattern), _parts(folder), may_go_on=True)
 
 
+def names_key_file(pattern: str, path: str) -> bool:
+    """Whether a pattern takes a file even if it holds a key."""
+    part = (_parts(pattern) or ["*"])[-1]
+    name = os.path.basename(path)
+    return (part == name or _asks_for_keys(part)) and matches(pattern, path)
+
+
 def is_usual_name(name: str) -> bool:
-    """Whether a file of this name goes with its folder, whatever it holds."""
-    return name[0] != "." and name not in _ONLY_BY_NAME
+    """Whether a file of this name goes with its folder, unless it holds a key."""
+    return name[0] != "." and name not in _ONLY_BY_NAME and not is_key_name(name)
 
 
 def is_machines_own(location: str) -> bool:
@@ -126,4 +139,10 @@ def _fits(part: str, name: str) -> bool:
         return True
     if name in _ONLY_BY_NAME or (name.startswith(".") and not part.startswith(".")):
         return False
+    if is_key_name(name) and not _asks_for_keys(part):
+        return False
     return fnmatchcase(name, part)
+
+
+def _asks_for_keys(part: str) -> bool:
+    return part.startswith(".") or is_key_name(part) or part.endswith(KEY_ENDINGS)

@@ -31,6 +31,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from mapreduce.system.difference_rule import is_of_this_run
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.next_command import Options
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.paths import how_to_share, is_below, relative_to
@@ -108,6 +109,9 @@ def _places_inside(paths: Iterable[str], project: str, *, has_more: bool) -> set
     tops: set[str] = set()
     loose: set[str] = set()  # files directly in the project
     for path in paths:
+        if is_key_file(os.path.join(project, path)) and not up_to_hidden(path):
+            tops.add(path)  # its neighbours may be keys
+            continue
         top = up_to_hidden(path) or path.partition(os.sep)[0] or os.curdir
         tops.add(top)
         if top == path and is_usual_name(path) and not os.path.isdir(os.path.join(project, path)):
@@ -183,7 +187,7 @@ def _for_temporary_files(project: str) -> Options:
 def _folder_to_share(path: str, project: str) -> str:
     """Return the folder that the user has named as an argument or in the script, or else the nearest."""
     named = [given for given in _argument_paths(project) if is_below(path, given) and os.path.isdir(given)]
-    is_private = "/." in path  # its neighbours may be keys
+    is_private = "/." in path or is_key_file(path)  # its neighbours may be keys
     if not is_private:
         named += (folder for folder in script_folders.copy() if is_below(path, folder))
     stands_alone = is_private or os.path.isdir(path) or _is_output_beside_input(path, project)

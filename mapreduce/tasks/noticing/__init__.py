@@ -13,6 +13,7 @@ beside the code    `hooks`             hears what the process opens, starts and 
 beside the code    `frame_owners`      says whose code a frame runs: the user's, a library's or ours
 beside the code    `observer`          holds the table of probes, and tells a *scope* of each use
 in a worker        `worker_scope`      is that scope: it knows which paths the worker may lack
+in a worker        `missed_keys`       fails a task that seeks a key file of its package
 in a worker        `surroundings`      starts the observer, and puts the notices into reports
 both sides         `notices`           is what travels
 user's machine     `judge`             gives a verdict on each notice; it is pure

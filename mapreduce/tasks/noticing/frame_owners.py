@@ -60,6 +60,7 @@ LISTENERS = (
     "tasks/caching/read_watch.py",
     "tasks/noticing/frame_owners.py",
     "tasks/noticing/hooks.py",
+    "tasks/noticing/missed_keys.py",
     "tasks/noticing/observer.py",
     "tasks/noticing/taken_paths.py",
 )

@@ -117,6 +117,7 @@ class Machine(Protocol):
     def is_temporary_folder(self, path: str) -> bool: ...
     def is_made_by_peers(self, path: str) -> bool: ...
     def is_users_data(self, path: str) -> bool: ...
+    def is_key_file(self, path: str) -> bool: ...
 
     def variable_mark_in_forks(self, name: str) -> str:
         """Return that of the value which standard workers would have kept."""
@@ -205,6 +206,13 @@ def _of_packages_reading(notice: Notice, machine: Machine, rules: Rules) -> Verd
     )
 
 
+def _of_possible_key(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
+    path = notice.subject
+    if machine.is_key_file(path) and machine.is_users_data(path) and _is_unseen(notice, machine, rules):
+        return Verdict(notice, Finding.MISSED, Weight.DIFFERENCE)
+    return None
+
+
 def _of_glob(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     mark, _, selection = notice.mark.partition("@")
     if machine.listing_mark(notice.subject, selection) in (mark, ""):
@@ -250,6 +258,7 @@ _JUDGES = {
     **dict.fromkeys((kinds.PROGRAM, kinds.LIBRARY_PROGRAM), _of_program),
     kinds.READ: _of_reading,
     kinds.PACKAGE_READ: _of_packages_reading,
+    kinds.MAYBE_KEY: _of_possible_key,
     kinds.GLOBBED: _of_glob,
     **dict.fromkeys((kinds.RESPELT, kinds.MAYBE_RESPELT), _of_spelling),
     **dict.fromkeys((kinds.NAMED, kinds.GIVEN, kinds.MENTIONED), _of_naming),

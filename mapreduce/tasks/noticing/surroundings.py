@@ -23,6 +23,7 @@ from typing import TYPE_CHECKING
 
 from mapreduce.packing.user_code.whose_code import is_users_module
 from mapreduce.system import difference_rule, warning_lines
+from mapreduce.system.key_files import KEY_ENDINGS, is_key_name
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.path_texts import Spelling, is_spelt_as_path, lacks_folder, paths_in
 from mapreduce.system.plain_text import some_of
@@ -33,6 +34,7 @@ from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared,
 from mapreduce.tasks.shared_folder import current_folder
 
 if TYPE_CHECKING:
+    from mapreduce.tasks.noticing.missed_keys import MissedKeys
     from mapreduce.tasks.noticing.observer import Observer
     from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
@@ -65,9 +67,10 @@ _warnings: dict[str, str] = {}  # with the mark of each
 _is_preparing = False
 _told_warnings = 0
 _listening = ExitStack()
-# Both are empty unless the process is watched.
+# These are empty unless the process is watched.
 _scope: list[WorkerScope] = []
 _observer: list[Observer] = []
+_missed_keys: list[MissedKeys] = []
 
 
 def collect_warnings() -> None:
@@ -99,15 +102,20 @@ def watch(code: str, origins: Iterable[str] = ()) -> None:
     if _scope:  # the next job of a session
         _scope[0].begin_job()
         _observer[0].begin_job()
+        _missed_keys[0].begin_job(code)
         _observer[0].is_strict_with_packages = False
         return
     # Local workers start sooner without these.
+    from mapreduce.tasks.noticing.missed_keys import MissedKeys
     from mapreduce.tasks.noticing.observer import Observer
     from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
     _scope.append(WorkerScope(code, origins))
     _observer.append(Observer(_scope[0]))
     _listening.enter_context(hooks.listening(_observer[0].handlers()))
+    _missed_keys.append(MissedKeys())
+    _missed_keys[0].begin_job(code)
+    _listening.enter_context(hooks.listening({"missed": _missed_keys[0].on_miss}))
 
 
 def serve_calls(*, is_unedited: bool) -> None:
@@ -212,7 +220,7 @@ def _of_folders(scope: WorkerScope, host: str) -> Iterator[Notice]:
     """Yield those that compare the names in a folder."""
     for (path, selection), mark in list(scope.globs.items()):
         yield Notice(notices.GLOBBED, path, f"{mark}@{selection}", host)
-    for kind in (notices.RESPELT, notices.MAYBE_RESPELT):
+    for kind in (notices.RESPELT, notices.MAYBE_RESPELT, notices.MAYBE_KEY):
         yield from (Notice(kind, path, "", host) for path in list(scope.seen[kind]))
 
 
@@ -248,6 +256,10 @@ def hint(error: BaseException) -> str:
     if not _scope:
         return ""
     host = host_name()
+    if isinstance(error, FileNotFoundError) and (key := _possible_key(error.filename)):
+        from mapreduce.system.sharing.paths import how_to_share
+
+        return f" (on {host}; if it is a key file, it travels only by name: {how_to_share([key])})"
     if isinstance(error, FileNotFoundError) and not is_shared(error.filename):
         folder = current_folder()
         if folder is None:
@@ -259,6 +271,20 @@ def hint(error: BaseException) -> str:
     if type(name) is str and _scope[0].seen[notices.VARIABLE].get(name) == "":
         return f" (the variable is not set on {host}; send yours with --env {name})"
     return ""
+
+
+def _possible_key(given: object) -> str:
+    """Return the user's path of a missing file, if it may have stayed behind as a key file."""
+    if not isinstance(given, str | os.PathLike):
+        return ""
+    path = os.fsdecode(given)
+    name = in_working_folder(path)
+    folder = current_folder()
+    if folder is None or name is None or folder.shared.takes_key_file(name):
+        return ""
+    # Only the user's machine could tell by the content.
+    is_likely = is_key_name(os.path.basename(path)) or path.endswith(KEY_ENDINGS) or is_shared(path)
+    return folder.shared.shown(name) if is_likely else ""
 
 
 def note_error(error: BaseException) -> None:

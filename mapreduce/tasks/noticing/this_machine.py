@@ -15,6 +15,7 @@ from importlib.util import find_spec
 
 from mapreduce.system import difference_rule as rule
 from mapreduce.system.changes.stamps import stamp_of
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.machine import current_directory
 from mapreduce.system.sharing import missed_files
 from mapreduce.tasks.noticing.listings import listing_mark
@@ -76,6 +77,7 @@ class ThisMachine:
 
     host_name = staticmethod(host_name)
     file_mark = staticmethod(file_mark)
+    is_key_file = staticmethod(is_key_file)
     listing_mark = staticmethod(listing_mark)
     spelling_on_disk = staticmethod(spelling_on_disk)
 

@@ -11,8 +11,8 @@ An absolute path usually names a location on the worker on purpose. It counts in
   project. Paths near it are reported relative to each package, whose original path the submitter knows.
 
 A write into a missing folder counts as a search for that folder. With `share`, what the working folder
-provides does not count, unless it is missed in another spelling. Nor do writes into it, which the peer
-observes itself.
+provides does not count, unless it is missed in another spelling, or may hold a key. Nor do writes into it,
+which the peer observes itself.
 
 Shell: looks at files.
 """
@@ -24,6 +24,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 from mapreduce.packing.user_code.whose_code import is_installed, is_users_file
+from mapreduce.system.key_files import KEY_ENDINGS
 from mapreduce.system.path_texts import folder_of, is_spelt_as_path, lacks_folder
 from mapreduce.tasks.noticing import listings, notices
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, PathUse, Whose
@@ -125,6 +126,10 @@ class WorkerScope:
         missing = first_missing(path)
         if not missing:
             return
+        # Calls often look for outputs that do not exist yet. Those must leave room for likely keys.
+        quota = notices.QUOTAS[notices.MAYBE_KEY] // (1 if path.endswith(KEY_ENDINGS) else 2)
+        if len(self.seen[notices.MAYBE_KEY]) < quota and not folder.shared.takes_key_file(name):
+            self.keep_path(notices.MAYBE_KEY, path)
         # A listing would fetch all names of a folder that may be huge, so at first the client is asked.
         if folder.shared.is_readonly(name) and self._has_room(notices.MAYBE_RESPELT):
             self.keep_path(notices.MAYBE_RESPELT, missing)

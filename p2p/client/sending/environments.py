@@ -35,6 +35,7 @@ from mapreduce.packing.user_code.code import Code
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.reports.report.waits import Wait, wait_line
+from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import DelayLine
 from p2p.client.job_client import JobClient
@@ -78,7 +79,7 @@ def own_paths(code: Code, sent: JobCode, shipment: Shipment | None) -> list[str]
     if shipment is not None:
         return shipment.own_paths
     root = root_of(code)
-    return [os.path.join(root, name) for name in sent.files]
+    return [os.path.join(root, name) for name in sent.files if name != HELD_BACK_FILE]
 
 
 def submitted_with_packages(

@@ -1,5 +1,7 @@
 """Python imports this before a launched script. It has the script's temporary files listed, and hides itself.
 
+If its packages have left key files behind, the script fails when it seeks one.
+
 Shell: changes the module path and the environment.
 """
 
@@ -13,9 +15,15 @@ def _start() -> None:
     os.environ["PYTHONPATH"] = os.environ["PYTHONPATH"].partition(os.pathsep)[2]
     found = find_spec("mapreduce")  # the project may have a module of that name
     if found and any(map(__file__.startswith, found.submodule_search_locations or ())):
+        from mapreduce.system.key_files import HELD_BACK_FILE
         from mapreduce.tasks.temporary.entries import join_workers_list
 
         join_workers_list()
+        for folder in sys.path:
+            if os.path.exists(os.path.join(folder, HELD_BACK_FILE)):
+                from mapreduce.tasks.noticing.missed_keys import guard_script
+
+                guard_script(folder)
     # Run the module that this one hides. If there is none, `site` expects just this ImportError.
     del sys.modules[__name__]
     __import__(__name__)

@@ -196,10 +196,10 @@ def _run(
     from mapreduce.interfaces.datasets.api.verbs import relabelled
     from mapreduce.interfaces.datasets.running.actions import for_each_part
     from mapreduce.interfaces.sessions.session import session
-    from mapreduce.packing.specs.ignored_files import announce_ignored
     from mapreduce.packing.user_code.environment import own_zone, variables_of
     from mapreduce.reports.report.progress import Reporter
     from mapreduce.system.exclusions import without_excluded
+    from mapreduce.system.key_files import warn_of_key_files
 
     try:
         needs = parse_amounts(given["needs"])
@@ -207,7 +207,8 @@ def _run(
         raise UsageError(f"--needs: {error}") from None
     options: Mapping[str, Any] = options_from(given)
     named = mentions_of(command)
-    side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
+    mentioned = [path for path in named.files if not (peers and path in named.keys)]
+    side_files = _side_files([*mentioned, *given["side_file"]])  # the option wins if names clash
     on: object = "local"
     if peers:
         from p2p.client.swarm import Swarm
@@ -228,7 +229,8 @@ def _run(
     if peers:
         sendable = set(without_excluded(side_files.values()))
         side_files = {name: path for name, path in side_files.items() if path in sendable}
-        announce_ignored(sendable.intersection(named.imported))
+        sent = set(map(os.path.realpath, sendable))
+        warn_of_key_files((path for path in named.keys if os.path.realpath(path) not in sent), "--side-file")
         variables = sorted({*named.variables, *variables_of(given["env"])})
         if variables and not given["quiet"]:
             click.echo(

@@ -15,6 +15,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import sha256
 
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.optional_files import bytes_in, cache_directory
 from mapreduce.system.sharing.paths import relative_to, with_parents
 from mapreduce.system.sharing.patterns import is_of_tool
@@ -81,11 +82,12 @@ class Adoptions:
         return {}
 
     def _top_of(self, path: str) -> str:
-        """Return the hidden path in a shared folder at or above a path; "" if there is none."""
+        """Return the hidden path or key file in a shared folder at or above a path; "" if there is none."""
         for top in with_parents(path):
             folder, name = os.path.split(top)
             if self._shared.covers(folder):
-                return top if name.startswith(".") and not self._shared.covers(top) else ""
+                is_hidden = name.startswith(".") and not self._shared.covers(top)
+                return top if is_hidden or is_key_file(self._shared.location(top)) else ""
         return ""
 
     def _if_unchanged(self, top: str, states: dict[str, str], named: NamedPaths) -> list[str]:

@@ -10,6 +10,7 @@ import errno
 import os
 from collections.abc import Iterator
 
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.sharing.patterns import up_to_hidden
 from p2p.client.trash.stores import is_in_trash
 from p2p.client.user_files.named_paths import NamedPaths
@@ -33,7 +34,7 @@ def going_along(ended: q.FolderEnded, destination: Destination, named: NamedPath
     is_in_hidden = folder in destination.adopted and bool(up_to_hidden(named.shared.shown(folder)))
     for name in sorted(os.listdir(location)):
         path = os.path.join(folder, name)
-        is_hidden = name.startswith(".") or is_in_hidden
+        is_hidden = name.startswith(".") or is_in_hidden or is_key_file(named.location(path))
         if not is_hidden or name == ".DS_Store" or not destination.is_left_out(path):
             continue
         new = os.path.join(new_folder, name)

@@ -21,20 +21,20 @@ from functools import partial
 from msgspec.structs import replace
 
 from mapreduce.errors import InputError
-from mapreduce.packing.specs.ignored_files import announce_ignored
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import known_contents
 from mapreduce.system.changes.stamps import is_recent
 from mapreduce.system.collector import no_collections
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
+from mapreduce.system.key_files import holds_private_key, is_key_file
 from mapreduce.system.mount_table import mount_of
 from mapreduce.system.next_command import Options, advising
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.paths import SharedPaths, how_to_share, relative_to, with_parents
-from mapreduce.system.sharing.patterns import FINDERS_FILE, may_be_data, up_to_hidden
+from mapreduce.system.sharing.patterns import may_be_data, up_to_hidden
 from mapreduce.system.sharing.watcher import Changes, PathStatus, Watcher
 from mapreduce.system.whole_files import discard
 from p2p.client.blobs.planning import Blob, plan_blobs
@@ -162,6 +162,9 @@ class Manifest:
             for path, status in changes.changed.items()
             if status.kind == "file" and not self._watcher.is_followed(path) and self._is_plain(path)
         }
+        for path in self._holding_keys(self._plain):
+            del self._plain[path]
+            self._gaps.add(path)
         self._dirty.update(changes.changed, changes.removed)
         opened = changes.being_written
         unchanged = [path for path, status in opened.items() if self._open_files.get(path) == status]
@@ -187,14 +190,11 @@ class Manifest:
         warn_of_excluded(map(self._location, excluded - self._repeated))
         self._named = None
         self._examined = paths
-        found = {
+        return {
             path: _file_entry(path, plain[path]) if path in plain else self._entry(path)
             for path in paths
             if path not in excluded and path not in ours
         }
-        if self._shared.patterns:
-            self._announce(found)
-        return found
 
     def growth_bytes(self, found: dict[str, Entry], without: Collection[str]) -> int:
         """Return by how much the result of `look` makes a folder grow that has some of its paths already."""
@@ -287,6 +287,16 @@ class Manifest:
             self._plain_files = PlainFiles(self._named_now(), self._exclusions)
         return path in self._plain_files
 
+    def _holding_keys(self, files: Mapping[str, PathStatus]) -> list[str]:
+        """Return those that only their content keeps from being plain."""
+        if not self._shared.patterns:
+            return []
+        return [
+            path
+            for path, status in files.items()
+            if not self._shared.names(path) and holds_private_key(self._location(path), status.size)
+        ]
+
     def _is_ancestor(self, path: str) -> bool:
         """Whether a folder only leads to shared paths outside the project, or is the project."""
         if path == self._shared.project_name:
@@ -306,7 +316,10 @@ class Manifest:
 
     def _may_only_be_empty(self, path: str) -> bool:
         """Return whether any content at a path is private, so that at most a marker travels."""
-        return bool(up_to_hidden(path)) and path not in self._parents and self._needs_adoption(path)
+        if not self._shared.patterns or path in self._parents:
+            return False
+        is_private = bool(up_to_hidden(path)) or is_key_file(self._location(path))
+        return is_private and self._needs_adoption(path)
 
     def _is_skipped(self, path: str) -> bool:
         """An excluded folder is found, so that a warning names it. Its content may be huge."""
@@ -329,17 +342,6 @@ class Manifest:
         if gaps := [self._shared.shown(path) for path in left_out if not self._is_excluded(path)]:
             remedy = "if calls need these, share them or their folders by name; if not, add them to exclude"
             self._warn("gaps", f"folders are sent without {some_of(gaps, 5)}: {remedy}")
-
-    def _announce(self, found: dict[str, Entry]) -> None:
-        """Name those new files that git ignores, unless the user has named them or a peer has made them."""
-        new = [path for path in found if path not in self.entries and path not in self._repeated]
-        named = tuple(f"{path}/" for path in self._shared.paths)
-        files = [
-            path for path in new if found[path].kind is EntryKind.FILE and not f"{path}/".startswith(named)
-        ]
-        files = [path for path in files if os.path.basename(path) != FINDERS_FILE]  # most projects ignore it
-        plain = {self._inside + path: status for path, status in self._plain.items()}
-        announce_ignored([self._inside + path for path in files], plain)
 
     def _named_now(self) -> NamedPaths:
         self._named = self._named or NamedPaths(self._shared)

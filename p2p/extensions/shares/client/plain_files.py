@@ -5,9 +5,10 @@ takes a dozen system calls, and nearly all files of a folder get the same answer
 
 - a named folder holds it, or a pattern takes it and no folder above it is a machine's own,
 - no exclusion covers it, and no link or trash is on its way,
-- and its name is not hidden, nor itself one of the named paths.
+- and its name is not hidden or that of a key file, nor itself one of the named paths.
 
-The manifest judges every other path by itself. So a doubt here costs only time.
+The manifest judges every other path by itself, and those that turn out to hold a key.
+So a doubt here costs only time.
 
 Looks at folders.
 """

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
-import subprocess
 import tarfile
 from pathlib import Path
 
@@ -14,7 +12,6 @@ from mapreduce.errors import JobDefinitionError, UsageError
 from mapreduce.extensions.each_and_launch.mentions import mentions_of
 from mapreduce.extensions.streaming.shipping import JobFiles
 from mapreduce.packing.specs.bundling import bundle, unbundle
-from mapreduce.packing.specs.ignored_files import WORTH_LISTING
 from mapreduce.packing.specs.shipments import Shipment
 from mapreduce.packing.user_code.by_reference import packed_value
 from mapreduce.packing.user_code.code import Code
@@ -88,27 +85,6 @@ def test_a_single_module_travels_for_a_library_that_imports_it_by_name() -> None
     assert sent_with("name.configure('site_settings', 'ledgers')") == {"site_settings.py"}
 
 
-@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
-def test_an_ignored_module_that_is_only_mentioned_is_named(capsys: pytest.CaptureFixture[str]) -> None:
-    subprocess.run(["git", "init", "-q"], check=True)
-    Path(".gitignore").write_text("passwords.py")
-    Path("passwords.py").write_text("KEY = 'made up'")
-    sent_with("return 'passwords'")
-    assert "passwords.py" in capsys.readouterr().err
-
-
-@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
-@pytest.mark.parametrize("neighbours", [0, WORTH_LISTING])
-def test_the_ignored_target_of_a_link_is_named(neighbours: int, capsys: pytest.CaptureFixture[str]) -> None:
-    subprocess.run(["git", "init", "-q"], check=True)
-    Path(".gitignore").write_text("id_key")
-    Path("shop/alias").symlink_to("../rollout/id_key")
-    for number in range(neighbours):
-        Path(f"shop/{number}.csv").touch()
-    Shipment(job_file())
-    assert "rollout/id_key" in capsys.readouterr().err
-
-
 def test_a_folder_with_the_name_of_an_imported_library_stays() -> None:
     os.rename("rollout", "secrets")
     assert not sent_with("import secrets")
@@ -147,29 +123,9 @@ def test_an_exclude_that_cannot_be_followed_is_refused(value: str) -> None:
         bundle(job_file())
 
 
-@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
-def test_each_version_of_an_ignored_file_is_named_once(capsys: pytest.CaptureFixture[str]) -> None:
-    def warning() -> str:
-        forget_warnings()
-        assert "shop/keys/prod.env" in bundle(job_file()).files
-        return capsys.readouterr().err
-
-    subprocess.run(["git", "init", "-q"], check=True)
-    Path(".gitignore").write_text("*.env\nid_key\n")
-    assert "git ignores: shop/keys/prod.env;" in warning()
-    assert not warning()
-    Path("shop/keys/prod.env").write_text("a longer one")
-    assert "prod.env" in warning()
-    Path("shop/keys/test.env").write_text("new")
-    assert "git ignores: shop/keys/test.env;" in warning()
-    Path("shop/keys/tracked.env").write_text("public")
-    subprocess.run(["git", "add", "--force", "shop/keys/tracked.env"], check=True)
-    assert not warning()
-
-
 def test_only_the_owner_can_read_a_copy() -> None:
     unbundle(bundle(job_file()), "copy")
-    assert os.stat("copy/shop/keys/prod.env").st_mode & 0o777 == 0o600
+    assert os.stat("copy/shop/prices.csv").st_mode & 0o777 == 0o600
 
 
 @pytest.mark.parametrize(

@@ -70,6 +70,9 @@ class Laptop:
     def is_made_by_peers(self, path):
         return path == "made"
 
+    def is_key_file(self, path):
+        return path.endswith(".pem")
+
     def is_users_data(self, path):
         return bool(self.file_mark(path)) and not self.is_in_cache(path)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from contextlib import closing
 from pathlib import Path
 
@@ -59,20 +58,11 @@ def test_hidden_files_environments_and_a_peers_data_travel_only_on_request(share
 
 
 def test_the_finders_file_travels_with_its_folder_and_is_not_announced(capsys):
-    subprocess.run(["git", "init", "-q"], check=True)
-    Path(".gitignore").write_text(".DS_Store")
     for path in (".DS_Store", "in/.DS_Store", "env/.DS_Store"):
         Path(path).write_text("Bud1")
     assert files_sent(".") == VISIBLE | {".DS_Store", "in/.DS_Store"}
     assert files_sent("**/*.csv") == {"a.csv", "in/c.csv"}
     assert ".DS_Store" not in "".join(capsys.readouterr())
-
-
-def test_a_file_that_git_ignores_is_named(capsys):
-    subprocess.run(["git", "init", "-q"], check=True)
-    Path(".gitignore").write_text("b.txt")
-    files_sent(".")
-    assert "git ignores: b.txt" in capsys.readouterr().err
 
 
 def test_a_link_does_not_send_a_hidden_file():

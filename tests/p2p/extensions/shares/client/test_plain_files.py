@@ -75,7 +75,7 @@ def test_both_ways_give_the_same_entries(seed: int, monkeypatch: pytest.MonkeyPa
 
 
 @linux_only
-def test_an_unchanged_file_costs_one_stat(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_unchanged_file_costs_one_stat_and_the_search_for_a_key(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RINGREDUCE_EXCLUDE", "*.env")
     monkeypatch.setattr(stamps, "WRITTEN_BACK_S", 0)
     monkeypatch.setattr("mapreduce.system.changes.digest_cache.mount_of", lambda _: mock.Mock(kind="ext4"))
@@ -84,7 +84,7 @@ def test_an_unchanged_file_costs_one_stat(monkeypatch: pytest.MonkeyPatch) -> No
     with mock.patch("os.stat", wraps=os.stat) as stat, mock.patch("os.lstat", wraps=os.lstat) as lstat:
         assert first_round(["."]) == expected
     looks = [str(call.args[0]) for call in stat.call_args_list + lstat.call_args_list]
-    assert sum(look.endswith("data/77") for look in looks) == 1
+    assert sum(look.endswith("data/77") for look in looks) == 2
 
 
 def test_an_edit_between_runs_is_sent_although_size_and_time_stay(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,63 @@
+"""Which files hold keys, and so travel only if the user names them or their folder.
+
+A *key file* has a name that is usual for one, or is small and holds `PRIVATE KEY`. Git's rules would not
+tell: models and data are ignored too.
+
+Shell: reads small files, and prints.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import stat
+from collections.abc import Iterable
+from fnmatch import translate
+
+from mapreduce.system.plain_text import some_of
+from mapreduce.system.warning_lines import warn
+
+__all__ = [
+    "HELD_BACK_FILE",
+    "KEY_ENDINGS",
+    "holds_private_key",
+    "is_key_file",
+    "is_key_name",
+    "warn_of_key_files",
+]
+
+HELD_BACK_FILE = ".ringreduce-held-back"  # among a job's files, it names the key files of their packages
+KEY_ENDINGS = (".key", ".pem")  # certificates have these too, so the content decides
+MAX_KEY_BYTES = 32 << 10  # room for the longest key and its certificates
+_NAMES = ("*.env", "id_rsa*", "id_ed25519*", "credentials*.json", "secrets.*")
+_KEY_NAME = re.compile("|".join(map(translate, _NAMES)), re.IGNORECASE)
+
+
+def is_key_name(name: str) -> bool:
+    """Whether a file of this name is a key file, whatever it holds."""
+    return _KEY_NAME.match(name) is not None
+
+
+def is_key_file(path: str) -> bool:
+    """Whether a path is a key file, or is a link to one."""
+    target = os.path.realpath(path) if os.path.islink(path) else path
+    return any(is_key_name(os.path.basename(one)) for one in {path, target}) or holds_private_key(path)
+
+
+def holds_private_key(path: str, size_bytes: int | None = None) -> bool:
+    """Whether a path is a key file by its content. With `size_bytes`, it is known to be a regular file."""
+    from mapreduce.system.changes.contents import read_range
+
+    try:
+        if size_bytes is None:
+            status = os.stat(path)
+            size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else 0
+        return 0 < size_bytes <= MAX_KEY_BYTES and b"PRIVATE KEY" in read_range(path, 0, size_bytes)
+    except OSError:  # then it cannot be sent either
+        return False
+
+
+def warn_of_key_files(paths: Iterable[str], option: str) -> None:
+    """Name the key files that a program will lack. Its own error cannot say which option sends them."""
+    if names := sorted(map(os.path.relpath, paths)):
+        warn(f"key files are not sent: {some_of(names, 5)}; to send one, add {option} {names[0]}")

@@ -1,0 +1,72 @@
+"""Fails a task that seeks a key file which its package has left behind (`mapreduce.packing.specs.held_back`).
+
+Code often takes a missing file of settings for an empty one, as `load_dotenv` does. So the error is no
+`OSError`, which such code would catch.
+
+Shell: reads the job's list of these files.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import sys
+from collections.abc import Sequence
+from contextlib import ExitStack
+
+from mapreduce.errors import InputError
+from mapreduce.system.key_files import HELD_BACK_FILE
+from mapreduce.system.optional_files import bytes_in
+from mapreduce.tasks.noticing import hooks
+from mapreduce.tasks.shared_folder import current_folder
+
+__all__ = ["MissedKeys", "guard_script"]
+
+_listening = ExitStack()
+
+
+class MissedKeys:
+    """The key files that the latest job lacks."""
+
+    def __init__(self) -> None:
+        self._shown: dict[str, str] = {}  # the user's path of each, by its real paths here
+        self._names: set[str] = set()
+
+    def begin_job(self, code: str, copies: Sequence[str] = ()) -> None:
+        """Read the list in the directory of a job's files. Those may also be in the folders `copies`."""
+        folder = current_folder()
+        self._shown = {}
+        with hooks.unheard():
+            for name, shown in json.loads(bytes_in(os.path.join(code, HELD_BACK_FILE)) or b"{}").items():
+                if name.endswith(".py"):  # its import fails, and tracebacks seek sources
+                    continue
+                path = os.path.join(code, name)
+                places = [path, *(os.path.join(copy, name) for copy in copies)]
+                if folder is not None:
+                    places.append(folder.place_of(path))
+                self._shown |= dict.fromkeys(map(os.path.realpath, places), shown)
+        self._names = set(map(os.path.basename, self._shown))
+
+    def on_miss(self, given: object = None, *_: object) -> None:
+        """Raise `InputError` if the user's code has missed one of them."""
+        if not self._names or not isinstance(given, str | bytes | os.PathLike):
+            return
+        path = os.fsdecode(given)
+        shown = self._shown.get(os.path.realpath(path)) if os.path.basename(path) in self._names else None
+        if shown is None or hooks.asker()[0] not in (hooks.USER, hooks.LIBRARY):
+            return
+        from mapreduce.system.sharing.paths import how_to_share
+
+        raise InputError(
+            f"{shown} was not sent, because it looks like a key file; to send it, {how_to_share([shown])}; "
+            "for a Job, name it in RINGREDUCE_SHARE"
+        ) from None
+
+
+def guard_script(code: str) -> None:
+    """From now on, fail a launched script that seeks a key file which the directory `code` lists."""
+    keys = MissedKeys()
+    keys.begin_job(code, sys.path)
+    # Only wrapped functions tell their misses.
+    wrapped = {f"wrapped {name}": lambda *_: None for name in ("io.open", "os.open", "os.stat", "os.access")}
+    _listening.enter_context(hooks.listening({**wrapped, "missed": keys.on_miss}))
