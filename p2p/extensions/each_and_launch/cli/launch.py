@@ -27,7 +27,7 @@ from mapreduce.interfaces.cli.console import FAILED, Command, Seconds
 from mapreduce.interfaces.cli.job_flags import options_from
 from mapreduce.interfaces.jobs import Job
 from mapreduce.own_inputs import Items, OwnInputs
-from mapreduce.packing.specs.bundling import bundle
+from mapreduce.packing.specs.bundling import bundle, keys_of_script
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.specs.spec import MAX_TTL_S
 from mapreduce.packing.user_code.code import Code
@@ -39,6 +39,7 @@ from mapreduce.planned import PlannedStep
 from mapreduce.reports.report.script_output import ScriptOutput
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.exclusions import Exclusions, without_excluded
+from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.sharing.paths import SharedPaths, configured_names, configured_paths, shared_paths
 from mapreduce.system.warning_lines import warn
@@ -130,6 +131,7 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     sources = _with_own_modules(script, source)
     texts += _texts_in(sources)
     _warn_of_pools(sources)
+    _warn_of_key_files(script, sendable)
     if b"sys.stdin" in source and not os.isatty(0):
         warn("a launched script cannot read standard input: send a file with --input")
     sent = {
@@ -199,6 +201,12 @@ def _warn_of_unsent(names: Sequence[str]) -> None:
             f"the script names {plain(some_of(names, 5))}, which its peer may lack; send what it reads "
             "with --input or --env, and name files by paths below this folder"
         )
+
+
+def _warn_of_key_files(script: str, sent: Sequence[str]) -> None:
+    keys = (Path(script).absolute().parent / key for key in keys_of_script(script))
+    places = list(map(os.path.abspath, sent))
+    warn_of_key_files((str(key) for key in keys if not any(map(key.is_relative_to, places))), "--share")
 
 
 def _warn_of_links(names: Iterable[str]) -> None:
