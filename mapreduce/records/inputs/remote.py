@@ -27,7 +27,7 @@ from mapreduce.records.inputs.names import BUCKETS, codec_of, is_web, links_of, 
 from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.records.inputs.read_ahead import ReadAhead
 from mapreduce.records.inputs.remote_encoded import decoded_copy, encoding_of
-from mapreduce.records.inputs.retries import is_transient, status_of, with_retries, within
+from mapreduce.records.inputs.retries import answer_to, is_transient, with_retries, within
 from mapreduce.records.inputs.running_split import planned_split
 from mapreduce.records.inputs.sniffing import packed_with
 from mapreduce.records.inputs.store_connection import Connection, protocols_of
@@ -376,6 +376,6 @@ def why_unreachable(url: str) -> str:
     try:
         within(ask, CHECK_LIMIT_S)
     except Exception as error:  # whatever a file system's client library raises
-        is_busy = is_transient(error) and bool(status_of(error) or status_of(error.__cause__))
+        is_busy = is_transient(error) and bool(answer_to(error).sent)
         return "" if is_busy else f"{type(error).__name__}: {one_line(error) or 'no answer'}"
     return ""

@@ -11,7 +11,7 @@ from typing import Any
 
 from fsspec.asyn import sync
 
-from mapreduce.records.inputs.retries import status_of
+from mapreduce.records.inputs.retries import answer_to
 
 __all__ = ["read_range"]
 
@@ -33,7 +33,7 @@ def read_range(system: Any, path: str, start: int, size_bytes: int) -> tuple[byt
     try:
         data, tag = sync(system.loop, get)
     except OSError as error:
-        if status_of(error.__cause__) != RANGE_BEHIND_END:
+        if answer_to(error).sent != RANGE_BEHIND_END:
             raise
         return b"", ""
     return data, tag.removeprefix("W/")  # a proxy may mark it as weak

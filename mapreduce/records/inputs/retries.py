@@ -19,20 +19,17 @@ import errno
 import ftplib
 import http.client
 import random
-import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import Callable
 from contextvars import ContextVar
-from datetime import UTC, datetime
-from email.utils import parsedate_to_datetime
 from functools import lru_cache
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from mapreduce.context import task
 from mapreduce.errors import JobError
+from mapreduce.system.http_errors import HttpError, http_error_in
 from mapreduce.system.line_starts import say
 from mapreduce.system.warning_lines import PREFIX, warn
 
@@ -41,11 +38,11 @@ __all__ = [
     "RETRY_LIMIT_S",
     "RetriesExhausted",
     "announce",
+    "answer_to",
     "delays",
     "finds_no_server",
     "is_transient",
     "problem_of",
-    "status_of",
     "with_retries",
     "within",
 ]
@@ -62,7 +59,7 @@ REFUSED_RETRY_LIMIT_S = 3.0
 # The user is told of a longer wait.
 SILENT_WAIT_S = 5.0
 
-BUSY = frozenset({408, 425, 429, 500, 502, 503, 504})
+BUSY = frozenset({408, 425, 429, 500, 502, 503, 504, 529})
 _UNREACHABLE = {errno.EHOSTUNREACH, errno.ENETUNREACH}
 _LOST = {errno.ECONNRESET, errno.ECONNABORTED, errno.EPIPE, errno.ETIMEDOUT, *_UNREACHABLE}
 _LOST_KINDS = ConnectionError | TimeoutError | http.client.IncompleteRead | ftplib.error_temp | EOFError
@@ -125,8 +122,8 @@ def with_retries(
                 raise
             waited_s += _time_lost_s(error, time.monotonic() - started_at, is_first=not waited_s)
             is_first_contact = is_first_contact and finds_no_server(error)
-            status = status_of(error) or status_of(error.__cause__)
-            asked_s = _retry_after_s(error)
+            answer = answer_to(error)
+            asked_s = answer.asked_s or 0.0
             wait_s = max(pause_s * random.uniform(0.8, 1.2), asked_s)
             most_s = (
                 min(limit_s, REFUSED_RETRY_LIMIT_S) if is_first_contact or _is_refused(error) else limit_s
@@ -140,7 +137,7 @@ def with_retries(
         if asked_s > LONGEST_PAUSE_S:
             warn("a server limits the rate of requests; waiting as long as it asks. A login may allow more")
         elif waited_s + wait_s > SILENT_WAIT_S:
-            announce(f"{server} {problem_of(status)}; waiting and retrying for up to {limit_s:.0f} s")
+            announce(f"{server} {problem_of(answer.sent)}; waiting and retrying for up to {limit_s:.0f} s")
         time.sleep(wait_s)
         waited_s += wait_s
         pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
@@ -150,7 +147,7 @@ def _time_lost_s(error: Exception, took_s: float, *, is_first: bool) -> float:
     """Return how much of a failed try counts as waiting."""
     reason = getattr(error, "reason", error)
     has_timed_out = any("Timeout" in kind.__name__ for kind in type(reason).__mro__)
-    if not (has_timed_out or finds_no_server(error) or status_of(error) or status_of(error.__cause__)):
+    if not (has_timed_out or finds_no_server(error) or answer_to(error).sent):
         return min(took_s, LONGEST_PAUSE_S)  # a long transfer that breaks was no wait
     if is_first:  # it may have made progress for long, so it gets a second try
         return min(took_s, RETRY_LIMIT_S / 2)
@@ -199,9 +196,7 @@ def is_transient(error: BaseException) -> bool:
     reason = getattr(error, "reason", None)
     if isinstance(reason, BaseException):
         return is_transient(reason)
-    # s3fs raises an OSError, and only its cause has the response.
-    status = status_of(error) or status_of(error.__cause__)
-    if status is not None:
+    if status := answer_to(error).meant:
         return status in BUSY
     if isinstance(error, socket.gaierror):
         return error.errno == socket.EAI_AGAIN
@@ -226,37 +221,7 @@ def _is_refused(error: BaseException) -> bool:
     return isinstance(reason, ConnectionRefusedError) or getattr(reason, "errno", None) == errno.ECONNREFUSED
 
 
-def status_of(error: BaseException | None) -> int | None:
-    """Return the status of an HTTP response, where an error is one."""
-    for name in ("code", "status"):
-        status = getattr(error, name, None)
-        if isinstance(status, int) and 100 <= status < 600:
-            return status
-    if type(error).__name__ == "ProxyError" and not str(error):
-        return 502  # as gcsfs raises it
-    response = getattr(error, "response", None)
-    status = getattr(response, "status_code", None)  # of httpx, requests and Azure
-    if isinstance(status, int):
-        return status if status >= 400 else None
-    if isinstance(response, Mapping):  # of botocore
-        if response.get("Error", {}).get("Code") == "RequestTimeout":
-            return 408  # S3 sends it with status 400
-        status = response.get("ResponseMetadata", {}).get("HTTPStatusCode")
-        return status if isinstance(status, int) else None
-    return None
-
-
-def _retry_after_s(error: BaseException) -> float:
-    """Return what `Retry-After` asks for, in seconds or until a date, or else what `RateLimit` does."""
-    headers: Any = getattr(error, "headers", None) or getattr(getattr(error, "response", None), "headers", {})
-    if not hasattr(headers, "get"):
-        return 0.0
-    if not (text := headers.get("Retry-After")):
-        used_up = re.search(r";\s*r=0\s*;\s*t=(\d+)", headers.get("RateLimit") or "")
-        return float(used_up[1]) if used_up else 0.0
-    with suppress(ValueError):
-        return max(0.0, float(text))
-    with suppress(ValueError):
-        if (until := parsedate_to_datetime(text)).tzinfo:
-            return max(0.0, (until - datetime.now(UTC)).total_seconds())
-    return 0.0
+def answer_to(error: BaseException) -> HttpError:
+    """Return what the server has answered. s3fs raises an OSError, and only its cause has the response."""
+    own = http_error_in(error, time.time())
+    return own if own.sent else http_error_in(error.__cause__, time.time())

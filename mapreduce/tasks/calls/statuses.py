@@ -1,4 +1,4 @@
-"""Reads what a service has answered from an HTTP client's error, and says how long to wait.
+"""Says what a service's answer means for a call, and how long to wait.
 
 A *refusal* is an answer that asks for a wait. Within the bounds below that is a *free wait*: it uses no try.
 
@@ -10,18 +10,17 @@ the status is                           the row
 any other from 400 to 499               is *lasting*, unless its meaning is that it may pass
 ======================================  =========================================================
 
-HTTP clients keep the status in their error or in its response. Users and libraries wrap that error in others.
+`mapreduce.system.http_errors` reads an HTTP client's error. Users and libraries wrap that error in others.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
-from contextlib import suppress
+from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import UTC
-from math import isfinite
-from typing import Any, NamedTuple
+from typing import NamedTuple
+
+from mapreduce.system.http_errors import http_error_in
 
 __all__ = ["Answer", "Waits", "answer_in", "looks_like_outage", "waiting_line"]
 
@@ -38,13 +37,8 @@ ASKED_WAITS_S = 900.0
 GUESSED_WAITS_S = 120.0
 MAX_ERRORS = 1_000  # that one error may wrap
 
-# AWS and Google say "too many requests" with 400, 403 or 503 and a code.
-_THROTTLING = re.compile(
-    r"(?i)throttl|toomanyrequests|(rate|request)limitexceeded|throughputexceeded|slowdown"
-)
 # The libraries are not imported, so their errors are known by the names of their classes.
 _OF_OUTAGE = re.compile(r"Connect|Timeout|Unavailable|URLError|gaierror|OperationalError")
-_OF_URLLIB3 = re.compile(r"too many (\d{3}) error responses")
 
 
 class Answer(NamedTuple):
@@ -148,53 +142,5 @@ def _cause_of(error: BaseException, unix_time: float, most: int) -> Answer:
 
 
 def _own_answer(error: BaseException, unix_time: float) -> Answer:
-    answer = Answer()
-    for holder in (error, _attribute(error, "response"), _attribute(error, "resp")):
-        with suppress(Exception):  # any library's object may be here, and any text
-            status, headers = _status_and_headers(holder)
-            if isinstance(status, int) and 400 <= status < 600 and answer.asked_s is None:
-                answer = Answer(int(status))
-                answer = answer._replace(asked_s=_asked_s(headers, unix_time))
-    with suppress(Exception):
-        if type(error).__name__ == "ResponseError" and (found := _OF_URLLIB3.fullmatch(str(error))):
-            return Answer(int(found[1]))
-        if answer.status and _THROTTLING.search(_code_of(error)):
-            return answer._replace(status=BUSY[0])
-    return answer
-
-
-def _status_and_headers(holder: Any) -> tuple[object, Any]:
-    if isinstance(holder, Mapping) and "ResponseMetadata" in holder:  # botocore
-        return holder["ResponseMetadata"]["HTTPStatusCode"], holder["ResponseMetadata"].get("HTTPHeaders")
-    status = _attribute(holder, "status_code") or _attribute(holder, "status")
-    if type(holder).__module__.startswith("google.") and not isinstance(status, int):
-        status = _attribute(holder, "code")
-    headers = _attribute(holder, "headers")
-    return status, holder if headers is None and isinstance(holder, Mapping) else headers  # as in httplib2
-
-
-def _code_of(error: BaseException) -> str:
-    response, details = _attribute(error, "response"), _attribute(error, "error_details")
-    if isinstance(response, Mapping):
-        return str(response["Error"]["Code"])
-    return " ".join(str(one.get("reason")) for one in details or ())
-
-
-def _attribute(holder: object, name: str) -> Any:
-    try:
-        return getattr(holder, name)
-    except Exception:  # a property may fail in any way
-        return None
-
-
-def _asked_s(headers: Any, unix_time: float) -> float | None:
-    """Read milliseconds, or else seconds or a date (RFC 9110, 10.2.3). Some services give a fraction."""
-    values = {name.lower(): value for name, value in headers.items()}
-    for name, unit_s in (("retry-after-ms", 0.001), ("retry-after", 1.0)):
-        with suppress(KeyError, TypeError, ValueError):
-            if isfinite(asked_s := float(values[name]) * unit_s) and asked_s >= 0:
-                return asked_s
-    from email.utils import parsedate_to_datetime
-
-    date = parsedate_to_datetime(values["retry-after"])
-    return max(0.0, date.replace(tzinfo=date.tzinfo or UTC).timestamp() - unix_time)
+    found = http_error_in(error, unix_time)
+    return Answer(found.meant, found.asked_s)
