@@ -399,6 +399,7 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
             host.is_running = host.was_woken = host.saved.is_up = True
             last_start = host.facts["last_start"]
             host.facts["started"] = last_start | {"arguments": host.routed(last_start["arguments"])}
+            host.facts["installed"] = [last_start["digest"]]  # a start deletes the other environments
             self._tell(f"{host.saved.name}: started with the release that it has")
         ring = saved_ring.load(self._directory)  # the other settings of this command are not proven yet
         for saved in ring.hosts:

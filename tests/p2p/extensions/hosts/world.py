@@ -24,6 +24,7 @@ class World:
     digest: str = "first"
     running: dict[str, dict[str, Any]] = field(default_factory=dict)
     installed: set[tuple[str, str]] = field(default_factory=set)
+    deleted: set[tuple[str, str]] = field(default_factory=set)  # by the start of another environment
     failing: set[tuple[str, str]] = field(default_factory=set)  # (host, request)
     closed: set[tuple[str, int]] = field(default_factory=set)
     is_behind_firewall: bool = False
@@ -77,6 +78,7 @@ class World:
                 return "10.0.0.100"
             case "install":
                 self.installed.add((host, given["digest"]))
+                self.deleted.discard((host, given["digest"]))
             case "probe":
                 return [target not in self.closed for target in given["targets"]]
             case "at_boot":
@@ -84,6 +86,11 @@ class World:
             case "never_at_boot":
                 self.at_boot.pop(host, None)
             case "start":
+                if (host, given["digest"]) in self.deleted:
+                    raise HostFailed("no such environment")
+                others = {one for one in self.installed if one[0] == host and one[1] != given["digest"]}
+                self.installed -= others
+                self.deleted |= others
                 self.running[host] = {name: value for name, value in given.items() if name != "join"}
                 self.last_start[host] = self.running[host]
             case "stop":
