@@ -24,6 +24,7 @@ import threading
 import time
 from collections.abc import Callable
 from contextvars import ContextVar
+from datetime import UTC, datetime
 from functools import lru_cache
 from typing import TypeVar
 
@@ -223,5 +224,6 @@ def _is_refused(error: BaseException) -> bool:
 
 def answer_to(error: BaseException) -> HttpError:
     """Return what the server has answered. s3fs raises an OSError, and only its cause has the response."""
-    own = http_error_in(error, time.time())
-    return own if own.sent else http_error_in(error.__cause__, time.time())
+    unix_time = datetime.now(UTC).timestamp()
+    own = http_error_in(error, unix_time)
+    return own if own.sent else http_error_in(error.__cause__, unix_time)
