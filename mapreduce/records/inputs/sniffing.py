@@ -1,17 +1,15 @@
-"""Detects from a file's first bytes whether it is compressed, is text such as UTF-16, or is binary.
+"""Detects from a file's first bytes whether it is compressed, has a byte order mark, or is binary.
 
 Text readers ask this of every file that is not plain text at first sight, because names mislead: a rotated
 log is `access.log.gz.1`, a download has no ending, a pipe has no name.  One table holds the signatures;
 `sniff` goes through it from top to bottom.
 
 A signature made of characters that text may begin with ("ORC", "x^") counts only if control characters
-follow: no text has those.  UTF-16 without a byte order mark has zero bytes, and is text in one byte order
-only.
+follow: no text has those.
 """
 
 from __future__ import annotations
 
-import codecs
 import os
 import re
 from dataclasses import dataclass
@@ -28,7 +26,7 @@ class Packed:
 
 @dataclass(frozen=True, slots=True)
 class Encoded:
-    """Text in an encoding that the bytes name or show; `codec` is Python's name of it."""
+    """Text in an encoding that a byte order mark names; `codec` is Python's name of it."""
 
     codec: str
 
@@ -75,6 +73,7 @@ _SIGNATURES: dict[bytes | tuple[bytes, ...], Content] = {
     b"\x5d\0\0": Packed("xz"),  # .lzma
     (b"\xff\xfe\0\0", b"\0\0\xfe\xff"): Encoded("utf-32"),
     (b"\xff\xfe", b"\xfe\xff"): Encoded("utf-16"),
+    b"\xef\xbb\xbf": Encoded("utf-8"),
     (b"\x04\x22\x4d\x18", b"\x02\x21\x4c\x18"): _unpack_with("lz4 data", "lz4 -dc"),
     b"\xff\x06\0\0sNaPpY": _unpack_with("snappy data", "snzip -dc"),
     b"\x82SNAPPY\0": _by_reader("snappy data", "python-snappy"),
@@ -144,12 +143,6 @@ _BZ2 = re.compile(rb"BZh[1-9](1AY&SY|\x17rE8P\x90)")
 # A zstd frame that is skipped; lz4 has the same, but its files do not begin with one.
 _SKIPPABLE = re.compile(rb"[\x50-\x5f]\x2a\x4d\x18")
 _ZLIB = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
-# A line of single bytes, then one in UTF-16.  Either encoding would turn the other part into garbage.
-_APPENDED_UTF_16 = re.compile(rb"(?s)[^\0]*(\n(\xff\xfe)?([\t -~]\0)+|[\t\r -~]{4}\n(..)*?)\r\0\n\0")
-# The same without a line end between them.  A few Chinese characters in UTF-16 can look like the first part.
-_MIDLINE = re.compile(rb"([\t\n\r\x1b -\xff]+?)(?:\xff\xfe)?[\t\r -~]\0(?:[^\0]\0)+.?", re.DOTALL)
-# In UTF-16, each letter of some Indian scripts has the byte of a tab or a line end.
-_WIDE = re.compile(rb"([^\0][\t\n\r\x1b\x7f])+[^\0]\0|([\t\n\r\x1b\x7f][^\0])+\0")
 
 
 def sniff(head: bytes) -> Content | None:
@@ -167,14 +160,7 @@ def sniff(head: bytes) -> Content | None:
         return Packed("zlib")
     if _is_tar(head):
         return Refused("a tar archive", "", "tar")
-    if b"\r\0\n\0" in head and _APPENDED_UTF_16.match(head):
-        return Refused(
-            "a mix of UTF-8 and UTF-16",
-            "Windows PowerShell's >> appends UTF-16; if all characters are ASCII, use "
-            r"LC_ALL=C tr -d '\000\376\377' < {name} | ringreduce run JOB -",
-        )
-    codec = "utf-8" if head.startswith(codecs.BOM_UTF8) else _unmarked_codec(head)
-    return Encoded(codec) if codec else None
+    return None
 
 
 def packed_with(head: bytes) -> str | None:
@@ -232,44 +218,3 @@ def _is_tar(head: bytes) -> bool:
     except ValueError:
         return False
     return stored == sum(block[:148]) + sum(block[156:]) + 8 * 0x20
-
-
-def seems_mixed(head: bytes) -> bool:
-    """Tell whether this looks like an unfinished line of UTF-8, followed by Latin-1 characters in UTF-16."""
-    found = None if b"\r\0\n\0" not in head or _WIDE.match(head) else _MIDLINE.fullmatch(head)
-    return found is not None and "\ufffd" not in found[1].decode(errors="replace")
-
-
-def _unmarked_codec(head: bytes) -> str | None:
-    """Return "utf-16-le" or the like if these bytes are text in it, though no mark says so."""
-    if b"\0" not in head or len(head) < 4 or _is_utf_8(head):
-        return None
-    best = None
-    most = 0
-    for codec in ("utf-32-le", "utf-32-be", "utf-16-le", "utf-16-be"):
-        try:
-            text = codecs.getincrementaldecoder(codec)().decode(head)
-        except UnicodeDecodeError:
-            continue
-        plain = text.encode("ascii", "ignore")
-        # Read in the wrong order, blanks and line ends are no ASCII.
-        if len(plain) > most and not _CONTROL.search(plain) and _is_one_text(text):
-            best = codec
-            most = len(plain)
-    return best
-
-
-def _is_utf_8(head: bytes) -> bool:
-    """Tell whether these are characters of UTF-8 beyond ASCII, with zero bytes between them."""
-    try:
-        codecs.getincrementaldecoder("utf-8")().decode(head)
-    except UnicodeDecodeError:
-        return False
-    return not head.isascii()
-
-
-def _is_one_text(text: str) -> bool:
-    """Tell text from pairs of ASCII characters taken for one each, as in names with zeros between."""
-    wide = [ord(character) for character in text if ord(character) > 0xFF]
-    pairs = sum(0x20 <= code & 0xFF < 0x7F and 0x20 <= code >> 8 < 0x7F for code in wide)
-    return pairs * 10 <= 8 * len(wide)

@@ -9,7 +9,6 @@ Shell: opens compressed files and URLs.
 
 from __future__ import annotations
 
-import codecs
 import io
 import os
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple, Self
@@ -18,7 +17,7 @@ from mapreduce.errors import InputError
 from mapreduce.records.inputs.compression import HEAD_BYTES, READ_BYTES, decompressed
 from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.names import PIECES, codec_of, is_url, shown
-from mapreduce.system.warning_lines import warn
+from mapreduce.records.inputs.unmarked import check_beginning
 
 if TYPE_CHECKING:
     from mapreduce.records.inputs.sniffing import Refused
@@ -89,7 +88,7 @@ class TextFile(NamedTuple):
 
     Attributes:
         file: It yields decompressed bytes, and is positioned at its start.
-        codec: The first bytes indicate this encoding. It is None if they indicate none.
+        codec: A byte order mark names this encoding. It is None without one.
         is_packed: The stored file is compressed, so `file` cannot seek.
     """
 
@@ -104,16 +103,13 @@ class TextFile(NamedTuple):
         self.file.close()
 
 
-def open_text(
-    path: str, name: str | None = None, declared: str = "", binary: bytes = b"", *, separator: bytes = b""
-) -> TextFile:
+def open_text(path: str, name: str | None = None, declared: str = "", binary: bytes = b"") -> TextFile:
     """Open a file of text, unpacked and looked at, whatever it is called.
 
     Args:
         path, name: They mean the same as in `open_source`.
-        declared: The reader is set to this encoding.
+        declared: If given, a file without a mark is refused if it begins as UTF-16 and this codec is another.
         binary: A file with this signature is accepted too, since the reader knows that binary format.
-        separator: If given, it ends the reader's records instead of a line end.
 
     Raises:
         InputError: it cannot be opened, or its first bytes say that it is no text; the message names its form
@@ -123,19 +119,17 @@ def open_text(
     name = name or path
     file = open_stored(path, name)
     named = codec_of(path)
+    marked = None
     try:
         for layer in range(MAX_LAYERS + 1):
             with reading(name):
                 head = file.peek(HEAD_BYTES)[:HEAD_BYTES]  # type: ignore[attr-defined]
-            head = _as_lines(head, separator)
             if is_plain_text(head) or (binary and head.startswith(binary)):
-                return TextFile(file, None, layer > 0)
+                break
             # Imported late, since most inputs are plain text.
-            from mapreduce.records.inputs.sniffing import Packed, Refused, refused_by_name, seems_mixed, sniff
+            from mapreduce.records.inputs.sniffing import Packed, Refused, refused_by_name, sniff
 
             found = sniff(head)
-            if not isinstance(found, Refused) and not declared.startswith("utf-16") and seems_mixed(head):
-                warn(f"{shown(name)} seems to mix UTF-8 and UTF-16, which garbles it; save it in one of them")
             if found is None and not layer and not may_be_text(head):
                 # Either damaged, which reading will report, or in a format without a signature.
                 found = Packed(named) if named else refused_by_name(name)
@@ -147,8 +141,11 @@ def open_text(
                 case Refused():
                     raise InputError(f"{shown(name)}: {_refusal(found, name)}")
                 case _:
-                    return TextFile(file, found.codec if found else None, layer > 0)
-        raise AssertionError("the last layer has returned or raised")
+                    marked = found.codec if found else None
+                    break
+        if marked is None and declared:
+            check_beginning(head, name, declared)
+        return TextFile(file, marked, layer > 0)
     except BaseException:
         file.close()
         raise
@@ -194,13 +191,13 @@ def first_bytes(path: str) -> bytes:
         return file.read(HEAD_BYTES)
 
 
-def can_be_entered(path: str, codec: str, separator: bytes = b"") -> bool:
+def can_be_entered(path: str, codec: str) -> bool:
     """Tell whether a file of text can be entered midway: it is not compressed, and in this codec.
 
     A binary file cannot.  The task of the first split reports that, and also a file that cannot be read.
     """
     try:
-        head = _as_lines(first_bytes(path), separator)
+        head = first_bytes(path)
     except InputError:
         return True
     if is_plain_text(head):
@@ -209,18 +206,6 @@ def can_be_entered(path: str, codec: str, separator: bytes = b"") -> bool:
 
     found = sniff(head)
     return found is None or (isinstance(found, Encoded) and found.codec == codec)
-
-
-def _as_lines(head: bytes, separator: bytes) -> bytes:
-    """Hide a separator's control characters from format detection: "a\\0b\\0" would pass for UTF-16."""
-    controls = separator.translate(None, _TEXT)
-    if not controls or head.startswith((codecs.BOM_UTF32_LE, codecs.BOM_UTF32_BE)):  # these have zero bytes
-        return head
-    from mapreduce.records.inputs.sniffing import Packed, Refused, sniff
-
-    if isinstance(sniff(head), Packed | Refused):
-        return head
-    return head.translate(bytes.maketrans(controls, b"\n" * len(controls)))
 
 
 def _refusal(found: Refused, name: str) -> str:

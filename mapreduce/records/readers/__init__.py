@@ -26,8 +26,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO, ClassVar, overload
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.plan import Split
+from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.names import is_remote
 from mapreduce.records.inputs.streams import can_be_entered, open_source, open_text, small_file
+from mapreduce.records.inputs.unmarked import CONTEXT_BYTES, LineEndCheck, check_whole_text
 from mapreduce.records.readers.lines import (
     MAX_RECORD_BYTES,
     LineBatch,
@@ -85,8 +87,8 @@ class Text:
     """Lines of text, without their line ends (\\n, \\r\\n or \\r); empty lines are records too.
 
     The format is detected from a file's first bytes, regardless of its name and `encoding`: compressed files
-    are decompressed, UTF-16 and UTF-32 are decoded, and binary formats are refused. Byte order marks are
-    removed.
+    are decompressed, binary formats are refused, and a byte order mark names the encoding and is removed.
+    UTF-16 without a mark is refused, unless `encoding` names it.
 
     Attributes:
         encoding: It names a Python codec, such as "cp1252".
@@ -115,10 +117,6 @@ class Text:
             check_delimiter(self.delimiter, codec)
 
     @property
-    def _separator(self) -> bytes:
-        return (self.delimiter or "").encode()
-
-    @property
     def batch_kinds(self) -> tuple[str, ...]:
         """Which kinds of `@batch` mappers it can feed."""
         if self.delimiter is not None:  # blocks of text and bytes consist of lines
@@ -144,13 +142,13 @@ class Text:
         """Return 1 if a file can be entered anywhere, 0 if only at its start."""
         codec = codec_name(self.encoding, self.errors)
         # To ask a server about each of ten thousand files would take longer than to read them.
-        return int(self.splittable and (is_remote(path) or can_be_entered(path, codec, self._separator)))
+        return int(self.splittable and (is_remote(path) or can_be_entered(path, codec)))
 
     def check_for_damage(self, split: Split) -> None:
         """Raise `InputError` if the file is damaged."""
         from mapreduce.records.readers.file_checks import check_text
 
-        check_text(split, self._separator)
+        check_text(split)
 
     def batches(self, split: Split, batch_bytes: int) -> Generator[Batch, None, None]:
         """Yield a split's records, some `batch_bytes` at a time.
@@ -176,6 +174,7 @@ class Text:
         if 0 <= split.end <= min(batch_bytes, self.max_record_bytes) and is_linewise(codec):
             data = small_file(split.path, split.name, split.end)
             if data is not None:
+                check_whole_text(data, split.name, codec)
                 if data:
                     yield LineBatch(split, 0, data, len(data), codec, self.errors)
                 return
@@ -191,8 +190,28 @@ class Text:
                 yield from text_batches(self, text.file, split.name, found, batch_bytes)
 
     def _lines(self, file: BinaryIO, split: Split, codec: str, batch_bytes: int) -> Iterator[LineBatch]:
+        check = None
         for offset, data, stop in line_chunks(file, split, batch_bytes, self.max_record_bytes):
+            check = check or _check_from(file, split.name, codec, offset, data)
+            check.feed(data, stop)
             yield LineBatch(split, offset, data, stop, codec, self.errors)
+        if check:
+            check.feed(b"")
+
+
+def _check_from(file: BinaryIO, name: str, codec: str, offset: int, data: bytes) -> LineEndCheck:
+    """Return the check for a split whose first lines are `data`, at `offset`."""
+    # Only before a zero byte can a split's border cut a line end in UTF-16.
+    before_bytes = min(offset, CONTEXT_BYTES) if data.startswith(b"\0") else 0
+    check = LineEndCheck(name, codec, offset - before_bytes)
+    if before_bytes:
+        with reading(name):
+            position = file.tell()
+            file.seek(offset - before_bytes)
+            before = file.read(before_bytes)
+            file.seek(position)
+        check.feed(before)
+    return check
 
 
 @overload

@@ -20,6 +20,7 @@ from mapreduce.records.inputs.damage import damaged
 from mapreduce.records.inputs.input_errors import note_before_first_record, read_from, reading
 from mapreduce.records.inputs.names import PIECES, codec_of, is_in_archive, is_url, shown
 from mapreduce.records.inputs.streams import may_be_text, open_source, open_stored
+from mapreduce.records.inputs.unmarked import check_beginning, check_whole_text
 from mapreduce.records.readers.batches import Batch, FromStart, numbered_batch
 from mapreduce.records.readers.file_checks import CHECK_BYTES
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable
@@ -98,6 +99,10 @@ class _FileBatch(Batch):
         found = sniff(self._data[:HEAD_BYTES])
         # As other readers of text do: a wrong encoding would often give other text without an error.
         codec = found.codec if isinstance(found, Encoded) else codec_name(self._encoding, self._errors)
+        if found is None:
+            check_beginning(self._data[:HEAD_BYTES], self.name, codec)
+        if not isinstance(found, Packed | Refused):
+            check_whole_text(self._data, self.name, codec)
         try:
             text = self._data.decode(codec, self._errors)
         except UnicodeDecodeError as error:

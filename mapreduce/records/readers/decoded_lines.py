@@ -19,6 +19,7 @@ from typing import Any, BinaryIO
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.records.inputs.input_errors import read_from
 from mapreduce.records.inputs.names import shown
+from mapreduce.records.inputs.unmarked import LineEndCheck
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.lines import codec_name, is_linewise, not_decodable, without_marks
@@ -104,7 +105,8 @@ def text_batches(
     Raises:
         InputError: a line has more characters than the reader's `max_record_bytes`.
     """
-    decoder = MarkingDecoder(name, codec, reader.errors)
+    decoder = MarkingDecoder(codec, reader.errors)
+    check = LineEndCheck(name, codec)
     raw_codec = codec_name(reader.encoding, reader.errors)
     text = ""
     first_line = 1
@@ -112,6 +114,7 @@ def text_batches(
     while True:
         # Doubling keeps the work of joining a long line's pieces linear.
         chunk = read_from(file, name, max(batch_bytes, len(text)))
+        check.feed(chunk)
         text += decoder.decode(chunk)
         size_bytes += len(chunk)
         # A \r at the very end may be the first half of \r\n.
@@ -140,8 +143,7 @@ class MarkingDecoder:
     With errors other than "strict" the codec itself knows what to put, and nothing is marked.
     """
 
-    def __init__(self, name: str, codec: str, errors: str) -> None:
-        self._name = shown(name)
+    def __init__(self, codec: str, errors: str) -> None:
         self._codec = codec
         self._decoder = codecs.getincrementaldecoder(codec)(errors)
         self._position = 0  # of the next chunk in the file
@@ -163,8 +165,6 @@ class MarkingDecoder:
                 pieces.append(self._decoder.decode(data, final=not chunk))
                 break
             except UnicodeDecodeError as error:
-                if "BOM" in error.reason:  # before Python 3.13, a plain `UnicodeError`
-                    raise self._missing_byte_order(error.reason) from None
                 # What the decoder had kept of earlier chunks is in the error's bytes, before `data`.
                 whole = bytes(error.object)
                 self._decoder.setstate((b"", state[1]))
@@ -172,14 +172,5 @@ class MarkingDecoder:
                 at_byte = end - len(whole) + error.start
                 self._problems.append(f"byte {at_byte:,}: {not_decodable(self._codec, error)}")
                 data = whole[error.end :]
-            except UnicodeError as error:
-                raise self._missing_byte_order(str(error)) from None
         self._position = end
         return "".join(pieces)
-
-    def _missing_byte_order(self, reason: str) -> InputError:
-        """UTF-16 and UTF-32 need a byte order mark, unlike their -le and -be forms."""
-        return InputError(
-            f"{self._name}: not valid {self._codec} ({reason}); choose the byte order, as in "
-            f"--encoding {self._codec}-le, or leave the encoding out if it is UTF-8"
-        )

@@ -32,6 +32,7 @@ from mapreduce.plan import Split
 from mapreduce.records.inputs.input_errors import read_from, reading
 from mapreduce.records.inputs.names import is_remote, shown
 from mapreduce.records.inputs.streams import can_be_entered, open_source, open_text
+from mapreduce.records.inputs.unmarked import CONTEXT_BYTES, LineEndCheck
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, place
 from mapreduce.records.readers.decoded_lines import BAD_MARK, MarkingDecoder
@@ -62,12 +63,13 @@ def delimited_batches(reader: Text, split: Split, batch_bytes: int) -> Generator
     """Yield a split's records; see `Text.batches`."""
     codec = codec_name(reader.encoding, reader.errors)
     if split.start > 0:
-        if is_remote(split.path) and not can_be_entered(split.path, codec, reader._separator):
+        if is_remote(split.path) and not can_be_entered(split.path, codec):
             return  # the first split has all of it
         with open_source(split.path, split.name) as file:
             yield from _Cutter(reader, file, split, codec, batch_bytes).batches()
         return
-    with open_text(split.path, split.name, codec, separator=reader._separator) as text:
+    declared = "" if _has_zeros(reader) and "\n".encode(codec) == b"\n" else codec
+    with open_text(split.path, split.name, declared) as text:
         found = text.codec or codec
         if text.is_packed or found != codec:
             split = replace(split, end=-1)  # no other split reads any of it
@@ -75,6 +77,11 @@ def delimited_batches(reader: Text, split: Split, batch_bytes: int) -> Generator
             yield from _Cutter(reader, text.file, split, found, batch_bytes).batches()
         else:
             yield from _decoded_batches(reader, text.file, split.name, found, batch_bytes)
+
+
+def _has_zeros(reader: Text) -> bool:
+    """Whether zero bytes end the records, which may then look like UTF-16: "a\\0\\n\\0" has two."""
+    return "\0" in (reader.delimiter or "")
 
 
 class _Cutter:
@@ -91,6 +98,7 @@ class _Cutter:
         self._border = _border_pattern(self._delimiter)
         self._data = b""
         self._offset = 0  # of `_data` in the file
+        self._check = LineEndCheck(split.name, codec)
 
     def batches(self) -> Iterator[Batch]:
         split = self._split
@@ -121,8 +129,9 @@ class _Cutter:
         """Return where the split's first record begins; None if it has none."""
         split = self._split
         # A border needs its own delimiter, and one that may overlap it.
-        context_bytes = 2 * len(self._delimiter)
+        context_bytes = max(2 * len(self._delimiter), CONTEXT_BYTES)
         self._offset = max(0, split.start - context_bytes)
+        self._check = LineEndCheck(split.name, self._codec, self._offset)
         with reading(split.name):
             self._file.seek(self._offset)
         least = split.start
@@ -149,6 +158,8 @@ class _Cutter:
         more = read_from(self._file, split.name, max(wanted, len(self._data)))
         if not more:
             check_whole(split, position)
+        if not _has_zeros(self._reader):
+            self._check.feed(more)
         self._data += more
         return bool(more)
 
@@ -246,7 +257,8 @@ class _DecodedBatch(Batch):
 def _decoded_batches(
     reader: Text, file: BinaryIO, name: str, codec: str, batch_bytes: int
 ) -> Iterator[Batch]:
-    decoder = MarkingDecoder(name, codec, reader.errors)
+    decoder = MarkingDecoder(codec, reader.errors)
+    check = LineEndCheck(name, codec)
     rest = ""
     first = 1
     size_bytes = 0
@@ -254,6 +266,8 @@ def _decoded_batches(
     while True:
         # Doubling keeps the work of joining a long record's pieces linear.
         chunk = read_from(file, name, max(batch_bytes, len(rest)))
+        if not _has_zeros(reader):
+            check.feed(chunk)
         size_bytes += len(chunk)
         text = rest + decoder.decode(chunk)
         if is_at_start and text:

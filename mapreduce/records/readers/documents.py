@@ -25,6 +25,7 @@ from mapreduce.records.inputs.damage import damaged
 from mapreduce.records.inputs.input_errors import read_from
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.streams import TextFile, open_text
+from mapreduce.records.inputs.unmarked import LineEndCheck
 from mapreduce.records.readers.batches import Batch, FromStart, ListBatch, selected
 from mapreduce.records.readers.file_checks import check_records
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable
@@ -73,7 +74,7 @@ class Json(FromStart):
         records: list[Any] = []
         lines: list[int] = []
         begun = 0
-        with open_text(split.path, split.name) as text:
+        with open_text(split.path, split.name, codec_name(self.encoding, self.errors)) as text:
             documents = _Documents(split.name, self._text(text, split), self.max_record_bytes)
             for line, value in documents.values():
                 records.append(value)
@@ -89,9 +90,11 @@ class Json(FromStart):
     def _text(self, text: TextFile, split: Split) -> Iterator[str]:
         codec = text.codec or codec_name(self.encoding, self.errors)
         decoder = codecs.getincrementaldecoder(codec)(self.errors)
+        check = LineEndCheck(split.name, codec)
         position = 0
         while True:
             chunk = read_from(text.file, split.name, READ_BYTES)
+            check.feed(chunk)
             try:
                 yield decoder.decode(chunk, final=not chunk)
             except UnicodeDecodeError as error:

@@ -82,11 +82,11 @@ def check_bytes(split: Split) -> None:
             _read_to_end(file, split.name)
 
 
-def check_text(split: Split, separator: bytes = b"") -> None:
-    """Check a file that is compressed if its first bytes say so. `separator` is that of `open_text`."""
+def check_text(split: Split) -> None:
+    """Check a file that is compressed if its first bytes say so."""
     if split.start:  # a compressed file is read by its first split alone
         return
-    with open_text(split.path, split.name, separator=separator) as text:
+    with open_text(split.path, split.name) as text:
         if text.is_packed or is_in_archive(split.path):
             _read_to_end(text.file, split.name)
 

@@ -336,7 +336,7 @@ class LineBatch(Batch):
                 self._decoded_line(start, stop)
             except UnicodeDecodeError as error:
                 where = place(self.name, self._split.path, self._offset + start + error.start)
-                return InputError(f"{where}: {not_decodable(self._codec, error, self._data, start)}")
+                return InputError(f"{where}: {not_decodable(self._codec, error)}")
         return InputError(f"{shown(self.name)}: {not_decodable(self._codec, otherwise)}")
 
     def _decoded_line(self, start: int, stop: int) -> str:
@@ -367,15 +367,12 @@ def without_marks(text: str) -> str:
     return text.removeprefix(MARK).replace("\n" + MARK, "\n")
 
 
-def not_decodable(codec: str, error: UnicodeDecodeError, data: bytes = b"", start: int = 0) -> str:
-    """Say what is wrong with undecodable bytes and what to do, to follow a location.
-
-    Args:
-        data, start: If given, `data` holds more of the file, and the decoder's input begins at `start` in it.
-    """
-    from mapreduce.records.readers.guessing import advice
-
-    given = bytes(error.object)
-    found = given[error.start : min(error.end, error.start + 4)].hex(" ")
-    to_do = advice(data or given, start + error.start, codec)
-    return f"not valid {codec} ({error.reason}: {found}); {to_do}"
+def not_decodable(codec: str, error: UnicodeDecodeError) -> str:
+    """Say what is wrong with undecodable bytes and what to do, to follow a location."""
+    found = bytes(error.object[error.start : min(error.end, error.start + 4)]).hex(" ")
+    return (
+        f"not valid {codec} ({error.reason}: {found}); set encoding=, as in --encoding cp1252 for Excel on "
+        "Windows, or utf-16-le for UTF-16. If the bytes are damaged, --on-bad-record skip:N skips up to N "
+        'such records, and errors="replace" (--errors replace) replaces invalid bytes with \ufffd. '
+        "Read binary data with a function marked @reader"
+    )

@@ -9,17 +9,13 @@ import random
 import tarfile
 import zipfile
 import zlib
-from pathlib import Path
 
 import pytest
 import zstandard
 
-from mapreduce import Text
 from mapreduce.records.inputs.compression import HEAD_BYTES
-from mapreduce.records.inputs.sniffing import Encoded, Packed, Refused, sniff
+from mapreduce.records.inputs.sniffing import Packed, Refused, sniff
 from mapreduce.records.inputs.streams import is_plain_text
-from mapreduce.records.readers.guessing import advice
-from tests.mapreduce.reading import read
 
 
 def zipped(*names: str) -> bytes:
@@ -49,10 +45,6 @@ def zipped(*names: str) -> bytes:
         (zipped("[Content_Types].xml", "word/document.xml"), "an Office document"),
         (zipped("words.txt"), "a zip archive"),
         (zipped("keyword/a.txt", "xxl/b.txt"), "a zip archive"),
-        (b"first\n" + "second\r\n".encode("utf-16-le"), "a mix of UTF-8 and UTF-16"),
-        (b"a\r\n" + "second\r\n".encode("utf-16"), "a mix of UTF-8 and UTF-16"),
-        (b"hello\r\n" + "Grüße\r\n".encode("utf-16-le"), "a mix of UTF-8 and UTF-16"),
-        (b"hello\n" + "\r\nName\r\n".encode("utf-16-le"), "a mix of UTF-8 and UTF-16"),
         (zipped(), "a zip archive"),
     ],
 )
@@ -103,14 +95,6 @@ def test_zlib_data_and_zstd_behind_a_skipped_frame_are_packed() -> None:
     assert sniff(b"\x50\x2a\x4d\x18\x04\0\0\0abcd\x28\xb5\x2f\xfd") == Packed("zstd")
 
 
-@pytest.mark.parametrize(
-    "text", ["end of the road\r\n", "一二三四\r\n京都一\r\n" * 30, "Привет, мир\n", "id\tcity\n1\tZürich\n"]
-)
-@pytest.mark.parametrize("codec", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
-def test_wide_text_is_known_without_a_mark(text: str, codec: str) -> None:
-    assert sniff(text.encode(codec)[:HEAD_BYTES]) == Encoded(codec)
-
-
 def test_small_packed_files_are_not_taken_for_plain_text() -> None:
     for text in (b"", b"a", b"a\n", b"words and words\n"):
         for number in range(50):
@@ -122,62 +106,3 @@ def test_random_bytes_are_nothing_known() -> None:
     rng = random.Random(3)
     found = [sniff(rng.randbytes(HEAD_BYTES)) for _ in range(300)]
     assert [one for one in found if one is not None] == []
-
-
-@pytest.mark.parametrize(
-    ("codec", "text", "reading"),
-    [
-        ("cp1252", "id,price\nZürich,5 €\nKöln,“cheap”\n", "cp1252 (Excel on Windows) reads 'Zürich,5 €'"),
-        ("cp1252", '{"city": "Zürich"}\n', "cp1252 (Excel on Windows) reads '"),
-        ("mac_roman", "naïve café, Zürich\n", "mac-roman (old Macs) reads 'naïve café, Zü'"),
-        ("cp1251", "Привет, мир\n", "cp1251 (Cyrillic Windows) reads 'Привет, мир'"),
-        ("cp932", "東京都のカタカナ\n", "cp932 (Japanese Windows) reads '東京都のカタカナ'"),
-    ],
-)
-def test_advice_shows_how_the_place_reads_in_the_likeliest_encoding(
-    codec: str, text: str, reading: str
-) -> None:
-    data = text.encode(codec)
-    with pytest.raises(UnicodeDecodeError) as refused:
-        data.decode()
-    said = advice(data, refused.value.start, "utf-8")
-    assert said.startswith(f"--encoding {reading}")
-    assert "--on-bad-record skip:N" in said
-
-
-def test_a_bad_byte_among_good_characters_is_called_damaged() -> None:
-    data = "schön und übermäßig\n".encode() + b"caf\xe9\n"
-    assert advice(data, data.index(b"\xe9"), "utf-8").startswith("if the bytes are damaged")
-
-
-@pytest.mark.parametrize("line", ["ਸਤਿ ਸ੍ਰੀ ਅਕਾਲ", "ગુજરાતી", "中文字上下", "ਸ"])
-@pytest.mark.parametrize("codec", ["utf-16", "utf-16-le"])
-def test_utf_16_whose_bytes_include_line_feeds_is_no_mix(line: str, codec: str) -> None:
-    assert not isinstance(sniff(f"{line}\r\n{line}\r\n".encode(codec)), Refused)
-
-
-def test_utf_16_appended_to_marked_utf_8_is_refused() -> None:
-    assert isinstance(sniff("one\r\n".encode("utf-8-sig") + "two\r\n".encode("utf-16-le")), Refused)
-
-
-@pytest.mark.parametrize("first", ["a", "hello", "a\nb\nc", "one\r\ntwo", "Grüße", "\ufeffhello"])
-@pytest.mark.parametrize("mark", ["", "\ufeff"])
-def test_utf_16_after_an_unfinished_line_is_reported(tmp_path, capsys, first, mark) -> None:
-    (tmp_path / "log").write_bytes(first.encode() + f"{mark}second\r\n".encode("utf-16-le"))
-    read(tmp_path / "log", Text(errors="replace"))
-    assert "seems to mix UTF-8 and UTF-16" in capsys.readouterr().err
-
-
-def test_utf_16_whose_first_word_looks_like_ascii_is_read(tmp_path: Path) -> None:
-    (tmp_path / "log").write_bytes("上海 one two\r\nthree\r\n".encode("utf-16-le"))
-    assert read(tmp_path / "log", Text()) == ["上海 one two", "three"]
-
-
-def test_declared_utf_16_may_begin_like_ascii(tmp_path: Path) -> None:
-    (tmp_path / "log").write_bytes("你好 world\r\n".encode("utf-16-le"))
-    assert read(tmp_path / "log", Text("utf-16-le")) == ["你好 world"]
-
-
-@pytest.mark.parametrize("codec", ["utf-16-le", "utf-16-be"])
-def test_a_first_word_in_devanagari_is_not_taken_for_ascii_with_tabs(codec: str) -> None:
-    assert sniff("राम 1\r\nb 2\r\n".encode(codec)) == Encoded(codec)

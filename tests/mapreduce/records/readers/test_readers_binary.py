@@ -230,7 +230,7 @@ def test_a_function_may_fill_one_record_again_and_again(tmp_path: Path) -> None:
     [
         (gzip.compress(b"words"), "gzip data under another name"),
         (b"PAR1\x15\x04\xff", "a Parquet file, not text"),
-        ("Zürich".encode("cp1252"), "--encoding cp1252 (Excel on Windows) reads 'Zürich'"),
+        ("Zürich".encode("cp1252"), "--encoding cp1252 for Excel on Windows"),
     ],
 )
 def test_a_whole_file_that_is_no_text_in_the_jobs_encoding_says_what_it_is(
@@ -240,7 +240,7 @@ def test_a_whole_file_that_is_no_text_in_the_jobs_encoding_says_what_it_is(
     assert part in refusal(tmp_path / "a", WholeFile("utf-8"))
 
 
-@pytest.mark.parametrize("codec", ["utf-16", "utf-16-le", "utf-8-sig"])
+@pytest.mark.parametrize("codec", ["utf-16", "utf-32", "utf-8-sig"])
 @pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
 def test_a_whole_file_as_text_is_decoded_as_its_first_bytes_say(
     tmp_path: Path, codec: str, encoding: str

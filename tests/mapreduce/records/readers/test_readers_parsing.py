@@ -162,7 +162,7 @@ def test_the_format_of_a_part_is_told_by_its_first_bytes(
     assert Pairs().alignment_bytes(str(tmp_path / "part-00000")) == int(format_found != "msgpack")
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("line", ['["रा", 1]\n', "रा\t1\n"])  # in UTF-16 these letters contain a tab's byte
 def test_pairs_are_told_apart_in_any_encoding(tmp_path: Path, line: str, encoding: str) -> None:
     (tmp_path / "part").write_bytes(line.encode(encoding))

@@ -335,13 +335,10 @@ def test_no_character_of_many_bytes_holds_a_line_end_or_depends_on_the_one_befor
 
 
 @pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
-@pytest.mark.parametrize("mark", ["", "\ufeff"])
-def test_utf_16_and_utf_32_are_known_by_their_bytes_in_any_split(
-    tmp_path: Path, encoding: str, mark: str
-) -> None:
+def test_utf_16_and_utf_32_are_known_by_their_mark_in_any_split(tmp_path: Path, encoding: str) -> None:
     text = "Zürich\r\n東京 and more\r\n" * 40
     path = tmp_path / "a.txt"
-    path.write_bytes((mark + text).encode(encoding))
+    path.write_bytes(("\ufeff" + text).encode(encoding))
     for split_bytes in (1 << 20, 7, 64):
         check(path, Text(), split_bytes, 50, text.split("\r\n")[:-1])
     assert b"".join(batch.raw for batch in batches_of(path, Text())) == text.replace("\r", "").encode()
@@ -405,11 +402,11 @@ def test_a_damaged_file_that_is_called_packed_is_not_taken_for_text(tmp_path: Pa
     assert "damaged, or not gzip data despite its name" in failure(tmp_path / "a.gz", Text("latin-1"))
 
 
-def test_binary_data_without_a_signature_is_told_by_its_name_or_its_looks(tmp_path: Path) -> None:
+def test_binary_data_without_a_signature_is_refused_with_a_way_to_read_it(tmp_path: Path) -> None:
     data = random.Random(1).randbytes(9_000)
     for name, part in [
         ("a.snappy", "snappy data, not text"),
-        ("a.dat", "looks like binary data"),
+        ("a.dat", "binary data with a function marked @reader"),
         ("a", "binary"),
     ]:
         (tmp_path / name).write_bytes(data)
