@@ -141,7 +141,6 @@ class OpenFolder(Struct, frozen=True, array_like=True, tag=1):
     Attributes:
         share: See `JobPlan.share`.
         paths: The user has named these files and folders. "." is the whole folder.
-        level: It is the level of the client's release. A client below the peer's level gets no folder.
         roots: They locate the project on the client: as an absolute path, and perhaps below "~".
         host, root_inode, root_changed_ns: By these a peer recognises that it sees the client's own project
             folder at one of `roots`.
@@ -152,7 +151,6 @@ class OpenFolder(Struct, frozen=True, array_like=True, tag=1):
 
     share: Hex
     paths: Most[RelativePath]
-    level: UInt = 0
     roots: Most[bytes] = ()
     host: Text = ""
     root_inode: int = 0

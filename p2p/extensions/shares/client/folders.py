@@ -16,7 +16,6 @@ from dataclasses import dataclass, field
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.sharing.paths import SharedPaths, relative_to
-from membership.features import LEVEL
 from p2p.extensions.shares.client.arrivals import Destination
 from p2p.extensions.shares.client.harvests import Harvests
 from p2p.extensions.shares.client.manifest import PeersBlob
@@ -350,7 +349,6 @@ def _opening(share: str, shared: SharedPaths) -> q.OpenFolder:
     return q.OpenFolder(
         share,
         tuple(map(os.fsencode, shared.paths)),
-        LEVEL,
         tuple(map(os.fsencode, roots)),
         socket.gethostname(),
         status.st_ino,

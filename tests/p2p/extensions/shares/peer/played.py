@@ -19,7 +19,6 @@ from msgspec.msgpack import Decoder
 from mapreduce.engines.protocol.effects import DirectCalls, RunTask
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.tasks.orders import CallReport
-from membership.features import LEVEL
 from membership.view import NodeId
 from p2p.blobs import Extent, small_blob
 from p2p.extensions.calls.peer.channel import Channel
@@ -101,7 +100,7 @@ class PlayedPeer:
 
     def connect(self, *paths: bytes, roots: tuple[bytes, ...] = ()) -> None:
         self.open_channel()
-        self.channel.send(s.OpenFolder(SHARE, paths or (b".",), LEVEL, roots))
+        self.channel.send(s.OpenFolder(SHARE, paths or (b".",), roots))
         self.update({})
 
     def open_channel(self) -> None:

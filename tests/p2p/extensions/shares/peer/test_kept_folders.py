@@ -14,7 +14,6 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from membership.features import LEVEL
 from p2p.extensions.shares.peer.kept import disk_paths, folder_reuse, shelf, users
 from p2p.files.blobs.cache import IDLE_LIMIT_S
 from p2p.messages import shares as s
@@ -42,7 +41,7 @@ def open_run(peer: PlayedPeer, project: bytes = b"/project") -> s.Stock:
     peer.heard.clear()
     peer.copied.clear()
     peer.open_channel()
-    peer.channel.send(s.OpenFolder(SHARE, (b".",), LEVEL, (project,)))
+    peer.channel.send(s.OpenFolder(SHARE, (b".",), (project,)))
     peer.turn()
     return peer.seen(s.Stock)[0]
 

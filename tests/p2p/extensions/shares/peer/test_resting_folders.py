@@ -8,7 +8,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from membership.features import LEVEL
 from p2p.extensions.shares.peer import host, places
 from p2p.messages import shares as s
 from tests.p2p.extensions.shares.peer.played import SHARE, PlayedPeer
@@ -29,7 +28,7 @@ def project(peer: PlayedPeer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 def open_folder(peer: PlayedPeer, share: str, project: Path) -> None:
     peer.open_channel()
-    peer.channel.send(s.OpenFolder(share, (b".",), LEVEL, (os.fsencode(project),), same_path=True))
+    peer.channel.send(s.OpenFolder(share, (b".",), (os.fsencode(project),), same_path=True))
     peer.update({})
 
 
@@ -71,6 +70,6 @@ def test_a_resting_folder_makes_room_on_a_full_peer(peer: PlayedPeer, monkeypatc
     monkeypatch.setattr(host, "MAX_CHANNELS", 1)
     rest(peer)
     peer.open_channel()
-    peer.channel.send(s.OpenFolder(OTHER, (b".",), LEVEL))
+    peer.channel.send(s.OpenFolder(OTHER, (b".",)))
     peer.turn()
     assert list(peer.work.folders) == [OTHER]

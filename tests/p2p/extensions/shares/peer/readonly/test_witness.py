@@ -12,7 +12,6 @@ import pytest
 from msgspec.msgpack import Decoder
 
 from mapreduce.system.sharing.mount_note import MountNote
-from membership.features import LEVEL
 from membership.view import NodeId
 from p2p.extensions.shares.peer.readonly import pipe as p
 from p2p.extensions.shares.peer.readonly import relay
@@ -60,7 +59,7 @@ class Played:
 
     def open(self) -> PlayedPeer:
         self.peer.open_channel()
-        self.peer.channel.send(s.OpenFolder(SHARE, (b"out",), LEVEL, readonly=(DATA,)))
+        self.peer.channel.send(s.OpenFolder(SHARE, (b"out",), readonly=(DATA,)))
         self.peer.update({"out/seed": b""})
         self.turn()
         return self.peer
