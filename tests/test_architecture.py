@@ -57,7 +57,7 @@ UPWARD = {
     ): "only a job that keeps steps is rewritten for it",
     ("mapreduce.engines.engine", "mapreduce"): "an engine loads its parts when it is first asked",
     (
-        "mapreduce.tasks.child_state",
+        "mapreduce.tasks.child.child_state",
         "mapreduce.engines.kept",
     ): "only the tasks of a named keep record what they use",
     (
@@ -278,7 +278,9 @@ def reached(module: str) -> set[str]:
 def peers_modules() -> list[str]:
     """What runs in a peer's process, or in its children."""
     return [
-        name for name in ("p2p.peer.loop", "mapreduce.tasks.child", "membership.swim.swim") if name in MODULES
+        name
+        for name in ("p2p.peer.loop", "mapreduce.tasks.child.main", "membership.swim.swim")
+        if name in MODULES
     ]
 
 
@@ -419,19 +421,23 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         "mapreduce.extensions.calls.pickle_pieces",
         "mapreduce.packing.user_code.state.incomplete",
         "mapreduce.extensions.calls.call_mapper",  # an executor's user has asked for pickles
-        "mapreduce.tasks.child",
+        "mapreduce.tasks.child.main",
         "mapreduce.tasks.division.tape_values",  # tasks open the tapes of their own job
         "mapreduce.tasks.caching.result_pickles",  # and the results in its caches
         "mapreduce.tasks.caching.result_texts",  # with stand-ins for all classes and functions
         "mapreduce.tasks.division.replaying",
         "mapreduce.tasks.division.tape_files",
         "mapreduce.tasks.calls.witnesses",
-        "mapreduce.tasks.order_stream",
+        "mapreduce.tasks.child.order_stream",
         "mapreduce.packing.user_code.pickles",
         "mapreduce.system.changes.locks",  # between a script and its helper; a peer has no helper
     }
     assert not reached("p2p.peer.loop").intersection(
-        {"mapreduce.tasks.child", "mapreduce.tasks.order_stream", "mapreduce.tasks.division.tape_files"}
+        {
+            "mapreduce.tasks.child.main",
+            "mapreduce.tasks.child.order_stream",
+            "mapreduce.tasks.division.tape_files",
+        }
     )
     # What unpacks a job's code is part of the embedded engine, too; a peer calls nothing of it.
     callers = {
@@ -470,7 +476,7 @@ def test_a_submission_starts_without_what_it_does_not_need() -> None:
 
 @pytest.mark.parametrize(
     ("module", "unwanted"),
-    [("mapreduce.tasks.child", NOT_FOR_A_PEER), ("p2p.client.swarm", NOT_FOR_A_SUBMISSION)],
+    [("mapreduce.tasks.child.main", NOT_FOR_A_PEER), ("p2p.client.swarm", NOT_FOR_A_SUBMISSION)],
 )
 def test_what_is_read_from_the_sources_is_what_python_imports(module: str, unwanted: tuple[str, ...]) -> None:
     script = f"import sys; import {module}; print([n for n in {unwanted} if n in sys.modules])"

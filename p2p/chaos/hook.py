@@ -20,8 +20,7 @@ from typing import Any, TypeVar
 from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.fragments import Imposed
 from mapreduce.plan import task_name
-from mapreduce.tasks.division.forcing import impose
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     CallOrder,
     MapOrder,
     ReduceOrder,
@@ -33,6 +32,7 @@ from mapreduce.tasks.orders import (
     pack_report,
     unpack_report,
 )
+from mapreduce.tasks.division.forcing import impose
 
 __all__ = [
     "BEGAN",

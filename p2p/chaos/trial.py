@@ -38,7 +38,7 @@ from pathlib import Path
 from mapreduce.errors import UsageError
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.plain_text import plain, size_text
-from mapreduce.tasks.child_process import how_it_ended
+from mapreduce.tasks.parent.child_process import how_it_ended
 from p2p.chaos.answers import Answer, Comparison, Difference, Extent
 from p2p.chaos.hook import DISCARDED_EXIT_CODE
 from p2p.chaos.plan import Fault, draw_plan

@@ -117,7 +117,7 @@ class RunBatch(Struct, frozen=True, array_like=True, tag=2):
 
     Attributes:
         batch: The channel must not have used this number before.
-        calls, budget_s, max_calls, exit_timeout_s, worker_number: See `mapreduce.tasks.orders.CallOrder`.
+        calls, budget_s, max_calls, exit_timeout_s, worker_number: See the `CallOrder` of tasks.
         values: The calls read these ring files as side files. The channel keeps each copy by its name.
         generation: If the carrier has a shared folder, that must have reached this generation first.
         is_urgent: The batch begins even if no slot is free, since the running batches may wait for it.
@@ -210,7 +210,7 @@ class BatchBegan(Struct, frozen=True, array_like=True, tag=2):
 
 
 class BatchReport(Struct, frozen=True, array_like=True, tag=3):
-    """A packed `mapreduce.tasks.orders.CallReport`."""
+    """A packed `mapreduce.tasks.common.orders.CallReport`."""
 
     batch: UInt
     data: bytes
@@ -291,7 +291,7 @@ class BatchAsked(Struct, frozen=True, array_like=True, tag=21):
 
 
 class BatchSampled(Struct, frozen=True, array_like=True, tag=20):
-    """Figures and stacks of a running batch, as in `mapreduce.tasks.orders.TaskProgress`."""
+    """Figures and stacks of a running batch, as in `mapreduce.tasks.common.orders.TaskProgress`."""
 
     batch: UInt
     live: bytes

@@ -34,7 +34,7 @@ from typing import TYPE_CHECKING
 
 from mapreduce.engines.protocol.effects import RunTask
 from mapreduce.engines.protocol.record import Failure
-from mapreduce.tasks.orders import ScriptAnswer
+from mapreduce.tasks.common.orders import ScriptAnswer
 from membership.view import NodeId
 from p2p.core.part import JobPart
 from p2p.messages.calls import CarrierHeld, ChannelClosed, Packet

@@ -50,7 +50,7 @@ from mapreduce.plan import CACHE_SPOOL
 from mapreduce.records.values.columns import unpack_column
 from mapreduce.system.masks import secrets_among
 from mapreduce.system.whole_files import create_private, write_bytes
-from mapreduce.tasks.loads import packed_code
+from mapreduce.tasks.parent.loads import packed_code
 from p2p.storage.removals import IN_PLACE, Removals
 from p2p.storage.spools import Spools
 from p2p.storage.work_folders import WorkFolders, remove_folder
@@ -65,7 +65,7 @@ class OpenedJob:
     """A job whose code and side files are unpacked on this peer.
 
     Attributes:
-        code: Child processes load it; see `mapreduce.tasks.loads.packed_code`.
+        code: Child processes load it; see `mapreduce.tasks.parent.loads.packed_code`.
         side_files: It maps each name to a local path.
         private: These are the spellings of the code's directory on this peer, longest first. Each ends with
             "/".

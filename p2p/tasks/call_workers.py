@@ -5,8 +5,8 @@ This module ends processes.
 
 from __future__ import annotations
 
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
 
 __all__ = ["CallWorkers"]
 

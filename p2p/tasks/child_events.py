@@ -21,10 +21,7 @@ from mapreduce.engines.protocol.record import Failure
 from mapreduce.errors import Cause, EnvironmentFailed
 from mapreduce.packing.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.system.failpoints import failpoint
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.child_pool import ChildDied, ChildPool
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     BlockQuestion,
     CallOrder,
     CallReport,
@@ -37,6 +34,9 @@ from mapreduce.tasks.orders import (
     TaskSaved,
     is_final,
 )
+from mapreduce.tasks.parent.child_output import Logged, Printed
+from mapreduce.tasks.parent.child_pool import ChildDied, ChildPool
+from mapreduce.tasks.parent.child_process import Child
 from membership.view import NodeId
 from p2p.storage.job_files import JobFiles
 from p2p.tasks.child_reports import fault_in, file_asked_for, sampled, with_known_kind

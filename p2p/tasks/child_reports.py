@@ -25,7 +25,7 @@ from mapreduce.errors import error_named
 from mapreduce.records.shuffle.run_table import NO_RUNS, RunTable
 from mapreduce.reports.traces.live import unpack_live
 from mapreduce.reports.traces.stack_times import StackTimes
-from mapreduce.tasks.orders import BlockQuestion, Report, TaskError, TaskProgress
+from mapreduce.tasks.common.orders import BlockQuestion, Report, TaskError, TaskProgress
 from membership.bounds import Finite
 from p2p.blocks import RingPath
 

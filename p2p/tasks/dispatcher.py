@@ -3,7 +3,7 @@
 No more than `slots` children have tasks, since each task may use its share of the machine. The worker may
 allow one more (`RunTask.is_extra`).
 
-A task with needs waits for a child that holds them (`mapreduce.tasks.reservations`). Such a child runs
+A task with needs waits for a child that holds them (`mapreduce.tasks.parent.reservations`). Such a child runs
 nothing else.
 
 *Checks* of submitted jobs do not wait for tasks, which may take long. If all children are busy, one more is
@@ -20,12 +20,12 @@ from mapreduce.engines.protocol.outcome import FailureKind
 from mapreduce.errors import EnvironmentFailed, describe_os_error
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.machine import usable_cores
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     TaskError,
 )
-from mapreduce.tasks.reservations import Reservations
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.reservations import Reservations
 from p2p.storage.job_files import JobFiles
 from p2p.tasks.child_events import ChildEvents
 from p2p.tasks.events import (

@@ -7,8 +7,8 @@ from msgspec import Struct
 from mapreduce.engines.protocol.effects import RunTask, TaskOutput
 from mapreduce.engines.protocol.record import Failure
 from mapreduce.fragments import FailedCall, Restart
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.orders import CallReport, ScriptQuestion, TaskError
+from mapreduce.tasks.common.orders import CallReport, ScriptQuestion, TaskError
+from mapreduce.tasks.parent.child_output import Logged, Printed
 from p2p.blocks import RingPath
 from p2p.tasks.child_reports import Sampled
 

@@ -22,9 +22,9 @@ from math import inf
 
 from mapreduce.engines.protocol.effects import StageSetup
 from mapreduce.needs import CPU
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.orders import CallOrder, CheckOrder
+from mapreduce.tasks.common.orders import CallOrder, CheckOrder
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
 from p2p.storage.job_files import JobFiles, OpenedJob
 
 __all__ = ["IdleChildren"]

@@ -22,7 +22,7 @@ from mapreduce.engines.protocol.effects import RunTask
 from mapreduce.packing.user_code.inherited.log_records import as_text
 from mapreduce.plan import task_name
 from mapreduce.system.excerpts import Excerpt
-from mapreduce.tasks.child_output import Logged, Printed
+from mapreduce.tasks.parent.child_output import Logged, Printed
 from membership.bounds import NodeId
 from p2p.messages.jobs import MAX_LOG_BYTES, MAX_LOG_RECORD_BYTES, AskLogs, LogEntry, LogsAre
 from p2p.messages.traces import OutputRow

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 
 from mapreduce.engines.protocol.effects import RunTask
 from mapreduce.engines.protocol.record import Failure
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     AnyOrder,
 )
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.loads import Load
 
 __all__ = ["OrderQueues", "Run"]
 

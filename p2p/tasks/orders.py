@@ -31,8 +31,7 @@ from mapreduce.records.inputs.partial_files import pieces_path
 from mapreduce.records.outputs.staging import Staging
 from mapreduce.records.shuffle.run_table import PartitionRuns
 from mapreduce.records.values.columns import unpack_column
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     BlockAnswer,
     CallOrder,
     CheckOrder,
@@ -44,6 +43,7 @@ from mapreduce.tasks.orders import (
     StepSetup,
     TaskStaging,
 )
+from mapreduce.tasks.parent.loads import Load
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.pieces import pieces_here, pieces_of_blocks

@@ -41,7 +41,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import NamedTuple
 
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.starting import ARROW_MODULES, CANNOT_SHARE
 from mapreduce.tasks.starting.forking import CAN_FORK, Template
 from mapreduce.tasks.starting.imports import MAX_MODULES
@@ -69,7 +69,7 @@ _SHARED_WHOLE = frozenset({"numpy", "pyarrow"})
 # Nearly every job imports these. Each child of the first jobs would have to import them itself.
 _WITH_ANY_JOB = (
     "mapreduce.job_checks",
-    "mapreduce.tasks.in_place_checks",
+    "mapreduce.tasks.child.in_place_checks",
     "mapreduce.tasks.noticing.observer",
     "mapreduce.tasks.noticing.started_programs",
     "mapreduce.tasks.noticing.worker_scope",

@@ -38,15 +38,15 @@ from mapreduce.fragments import RestRequest
 from mapreduce.needs import CPU
 from mapreduce.plan import LAUNCH_STEP
 from mapreduce.system.resources import Resources
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.division.rest_requests import request_path, request_rest
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     LockAnswer,
     ScriptAnswer,
 )
-from mapreduce.tasks.reservations import Reservations
+from mapreduce.tasks.division.rest_requests import request_path, request_rest
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.loads import Load
+from mapreduce.tasks.parent.reservations import Reservations
 from membership.view import Member, NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import EntrySource

@@ -23,7 +23,7 @@ import pytest
 
 from mapreduce import Job, batch
 from mapreduce.tasks.attempts.attempt import MapOutput
-from mapreduce.tasks.orders import ReduceOrder
+from mapreduce.tasks.common.orders import ReduceOrder
 from tests.mapreduce.conftest import Place
 from tests.mapreduce.records.values.test_kinds import Colour, Level, Word, looks
 from tests.mapreduce.tasks.attempts.test_attempt import PLENTY, Child, fresh_context, map_order, pairs_of

@@ -168,7 +168,7 @@ class Embedded:
         command = ringreduce("run", question, [path.name for path in inputs], out)
         hit = None
         if strike is not None:
-            hit = partial(strike.hit_tree, worker="mapreduce.tasks.child", coordinator="")
+            hit = partial(strike.hit_tree, worker="mapreduce.tasks.child.main", coordinator="")
         return _alone(command, inputs[0].parent, hit)
 
 

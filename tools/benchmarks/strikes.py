@@ -92,7 +92,7 @@ class Strike:
             return
         if self.victim == WORKER:
             children = (process for peer in local.peers for process in tree(peer.pid))
-            if (child := _busiest(children, "mapreduce.tasks.child")) is not None:
+            if (child := _busiest(children, "mapreduce.tasks.child.main")) is not None:
                 self._kill(child)
             return
         wanted = self.victim == COORDINATOR

@@ -71,9 +71,9 @@ from mapreduce.plan import LAUNCH_KEEP
 from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.tasks.child.shared_folder import current_folder
+from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup
 from mapreduce.tasks.noticing import hooks, surroundings
-from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup
-from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["Recorder"]
 

@@ -33,7 +33,7 @@ from mapreduce.packing.user_code.state.definitions import is_imported
 from mapreduce.packing.user_code.state.reach import Reach
 from mapreduce.packing.user_code.whose_code import ENGINE_MODULES, OUR_PACKAGES, is_users_module, source_file
 from mapreduce.records.values import class_lookup
-from mapreduce.tasks.shared_folder import current_folder
+from mapreduce.tasks.child.shared_folder import current_folder
 
 __all__ = ["StepCode", "UsedModules", "imported_distributions"]
 

@@ -26,7 +26,7 @@ from mapreduce.packing.user_code.state.reach import Reach
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.machine import current_directory
 from mapreduce.system.optional_files import read_in
-from mapreduce.tasks.shared_folder import current_folder
+from mapreduce.tasks.child.shared_folder import current_folder
 
 __all__ = ["MAX_PROCESS_FILES", "SYSTEM_FOLDERS", "JobContext", "UsedPaths"]
 

@@ -61,8 +61,7 @@ from mapreduce.system.masks import secrets_among
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import discard
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -70,6 +69,7 @@ from mapreduce.tasks.orders import (
     StepSetup,
     TaskDone,
 )
+from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.starting.interpreter import uses_installed_arrow
 
 if TYPE_CHECKING:
@@ -133,7 +133,7 @@ class JobRun:
             self._executor = executor
             self._slots = ENOUGH_PARTITIONS
         elif options["inline"]:
-            from mapreduce.tasks.inline import InlineExecutor
+            from mapreduce.tasks.parent.inline import InlineExecutor
 
             self._executor = InlineExecutor(job)
             self._slots = 1
@@ -168,7 +168,7 @@ class JobRun:
 
     def _provide_for_needs(self, workers: int) -> None:
         from mapreduce.engines.local.local_needs import resources_for
-        from mapreduce.tasks.reservations import Reservations
+        from mapreduce.tasks.parent.reservations import Reservations
 
         resources = resources_for(self._job, workers, self._memory_bytes, is_inline=self._options["inline"])
         if isinstance(self._executor, ChildPool):

@@ -24,10 +24,7 @@ from mapreduce.fragments import TapeExtent
 from mapreduce.planned import PlannedJob
 from mapreduce.system.masks import Mask
 from mapreduce.system.plain_text import coloured_lines
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.child_pool import ChildDied
-from mapreduce.tasks.masking import masked
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     CheckOrder,
     Order,
     StepSetup,
@@ -36,6 +33,9 @@ from mapreduce.tasks.orders import (
     TaskProgress,
     TaskSaved,
 )
+from mapreduce.tasks.parent.child_output import Logged, Printed
+from mapreduce.tasks.parent.child_pool import ChildDied
+from mapreduce.tasks.parent.masking import masked
 
 if TYPE_CHECKING:
     import os
@@ -72,7 +72,7 @@ class Sums:
 
 
 class Workers(Protocol):
-    """What runs orders: a `ChildPool`, or a `mapreduce.tasks.inline.InlineExecutor`."""
+    """What runs orders: a `ChildPool`, or a `mapreduce.tasks.parent.inline.InlineExecutor`."""
 
     children: Any
     failure: BaseException | None

@@ -20,8 +20,8 @@ from mapreduce.fragments import RestRequest, TapeExtent
 from mapreduce.plan import Split
 from mapreduce.reports.traces.journal import has_read_no_record
 from mapreduce.system.whole_files import discard
+from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, StepSetup, TaskDone, TaskSaved
 from mapreduce.tasks.division.rest_requests import request_path, request_rest
-from mapreduce.tasks.orders import MapOrder, ReduceOrder, StepSetup, TaskDone, TaskSaved
 
 if TYPE_CHECKING:
     from membership.view import NodeId

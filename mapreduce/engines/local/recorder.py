@@ -22,7 +22,15 @@ from mapreduce.reports.traces.head import HEAD, MAX_TRACEBACK_CHARS, Head, Parts
 from mapreduce.reports.traces.journal import MAX_FAILURE_CHARS, Journal
 from mapreduce.reports.traces.live import Live, outlook, stage_share, unpack_live
 from mapreduce.system.masks import Mask
-from mapreduce.tasks.orders import MapOrder, Order, ReduceOrder, StepSetup, TaskDone, TaskError, TaskProgress
+from mapreduce.tasks.common.orders import (
+    MapOrder,
+    Order,
+    ReduceOrder,
+    StepSetup,
+    TaskDone,
+    TaskError,
+    TaskProgress,
+)
 from membership.features import RELEASE
 
 if TYPE_CHECKING:

@@ -36,8 +36,8 @@ from mapreduce.reports.report.job_report import reuse_text
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import ReuseLine
 from mapreduce.system.work_directory import WorkDirectory
-from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskDone
-from mapreduce.tasks.warm_pool import WarmChildPool
+from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup, TaskDone
+from mapreduce.tasks.parent.warm_pool import WarmChildPool
 
 __all__ = ["ReusingJobRun", "keeping", "plan_only"]
 

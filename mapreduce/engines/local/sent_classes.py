@@ -1,7 +1,7 @@
 """Tells whether one of the script's classes has lost an attribute since it was sent to warm workers (G12).
 
 A worker reuses its copy of such a class, and assigns the attributes in the next job's pickle. So an attribute
-that is missing there would keep its old value. `mapreduce.tasks.copied_classes` covers what tasks add.
+that is missing there would keep its old value. `mapreduce.tasks.child.copied_classes` covers what tasks add.
 
 Shell: reads cloudpickle's table of the classes that have travelled by value.
 """

@@ -17,7 +17,7 @@ from mapreduce.errors import Cause, JobError, RanTooLong, error_named
 from mapreduce.fragments import FailedCall, Restart
 from mapreduce.plan import task_name
 from mapreduce.reports.report.progress import Progress
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     AnyOrder,
     MapOrder,
     Order,
@@ -32,7 +32,7 @@ from mapreduce.tasks.orders import (
 if TYPE_CHECKING:
     from mapreduce.engines.local.local_fragments import LocalFragments
     from mapreduce.reports.traces.live import Live
-    from mapreduce.tasks.child_pool import ChildDied
+    from mapreduce.tasks.parent.child_pool import ChildDied
     from membership.view import NodeId
 
 __all__ = ["LocalStage", "death", "final_error", "out_of_time"]

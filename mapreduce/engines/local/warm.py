@@ -35,8 +35,8 @@ from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import current_directory
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.child_pool import ChildPool
-    from mapreduce.tasks.warm_pool import WarmChildPool
+    from mapreduce.tasks.parent.child_pool import ChildPool
+    from mapreduce.tasks.parent.warm_pool import WarmChildPool
 
 __all__ = ["WarmWorkers", "name_on_peers", "warm_executor"]
 
@@ -118,7 +118,7 @@ class WarmWorkers:
 
     def executor(self, job: PlannedJob, code: Code, workers: int, memory_bytes: int) -> WarmChildPool | None:
         """Return the executor for a job, or None if the job needs one of its own."""
-        from mapreduce.tasks.warm_pool import WarmChildPool  # late: meanwhile the first child starts
+        from mapreduce.tasks.parent.warm_pool import WarmChildPool  # late: meanwhile the first child starts
 
         if _needs_own(job):
             self._end()

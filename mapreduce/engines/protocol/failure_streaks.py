@@ -1,4 +1,4 @@
-"""Shows a mistake early where each failure costs a new process (`mapreduce.tasks.passed_rows`).
+"""Shows a mistake early where each failure costs a new process (`mapreduce.tasks.child.passed_rows`).
 
 Failed tasks take turns: each is retried after the others. So a job outlasts an outage for as long as all its
 tasks need to fail twice. A mistake costs those failures too, which is cheap unless each loads a model.

@@ -76,9 +76,7 @@ from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.system.excerpts import LEFT_OUT
 from mapreduce.system.machine import current_directory
 from mapreduce.system.timed_queues import next_within
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.child_pool import ChildDied, Event
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -88,6 +86,8 @@ from mapreduce.tasks.orders import (
     task_kind,
     unpack_report,
 )
+from mapreduce.tasks.parent.child_output import Logged, Printed
+from mapreduce.tasks.parent.child_pool import ChildDied, Event
 
 TARGET_CALL_S = 0.5
 MAX_CALL_ORDERS = 256

@@ -51,9 +51,7 @@ from mapreduce.records.inputs.retries import within
 from mapreduce.records.outputs.staging import Staging, receipts_in
 from mapreduce.records.readers import bad_records
 from mapreduce.system.machine import room_for_tasks
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.child_pool import ChildDied
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     CheckOrder,
     Order,
     ReduceOrder,
@@ -64,6 +62,8 @@ from mapreduce.tasks.orders import (
     TaskProgress,
     pack_report,
 )
+from mapreduce.tasks.parent.child_output import Logged, Printed
+from mapreduce.tasks.parent.child_pool import ChildDied
 
 MAX_PRINTED_CHARS = 4 << 20  # a status is written whole, again and again
 MAX_LOGGED_BYTES = 32 << 20

@@ -9,8 +9,8 @@ if TYPE_CHECKING:
     from mapreduce.extensions.backends.run_index import IndexedOutput, RunIndex
     from mapreduce.packing.specs.spec import JobCode
     from mapreduce.records.outputs.staging import StagedPart, Staging
-    from mapreduce.tasks.child_pool import ChildDied
-    from mapreduce.tasks.orders import Order, TaskDone, TaskError
+    from mapreduce.tasks.common.orders import Order, TaskDone, TaskError
+    from mapreduce.tasks.parent.child_pool import ChildDied
 
 HEARTBEAT = "heartbeat"
 """A file in the store that changes while the driver runs. It may name a call to stop."""

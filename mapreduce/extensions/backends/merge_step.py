@@ -18,7 +18,7 @@ from mapreduce.extensions.backends.run_index import IndexedOutput, RunIndex
 from mapreduce.extensions.backends.store import Store, UrlStore, unique_name
 from mapreduce.records.inputs.names import one_line
 from mapreduce.records.shuffle.run_table import RunTable
-from mapreduce.tasks.orders import Order, ReduceOrder, StepSetup, TaskDone
+from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup, TaskDone
 
 # Up to so many maps x partitions, the driver holds the runs, at 300 bytes each. That saves the requests for
 # indexes, which are up to half of all.

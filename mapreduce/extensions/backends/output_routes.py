@@ -3,7 +3,7 @@
 The first of these that works on all workers is taken:
 
 1. The task's process, if the output is at a URL and the job brings variables or packages, which only that
-   process has (`mapreduce.tasks.staged_parts`).
+   process has (`mapreduce.tasks.child.staged_parts`).
 2. The worker, with its own credentials (`mapreduce.extensions.backends.direct_parts`).
 3. The driver, which gets the parts through the store.
 

@@ -37,10 +37,10 @@ from mapreduce.records.outputs.staging import Staging
 from mapreduce.records.readers import bad_records
 from mapreduce.system.changes.stamps import MISSING, stamp_of
 from mapreduce.system.work_directory import WorkDirectory
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.loads import Load, packed_code
-from mapreduce.tasks.orders import TaskStaging
+from mapreduce.tasks.common.orders import TaskStaging
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.loads import Load, packed_code
 
 DRIVER_TIMEOUT_S = 60.0
 

@@ -52,7 +52,9 @@ from mapreduce.system import difference_rule
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.plain_text import size_text
 from mapreduce.tasks.attempts.machine_errors import machine_error_in
-from mapreduce.tasks.exit_work import do_exit_work
+from mapreduce.tasks.child.exit_work import do_exit_work
+from mapreduce.tasks.child.shared_folder import current_folder, set_running_call, watch_commands
+from mapreduce.tasks.common.orders import CallOrder, CallReport
 from mapreduce.tasks.noticing.given_paths import GivenPaths, TextRefused
 from mapreduce.tasks.noticing.surroundings import (
     has_news,
@@ -64,8 +66,6 @@ from mapreduce.tasks.noticing.surroundings import (
     take_notices,
 )
 from mapreduce.tasks.noticing.this_machine import host_name
-from mapreduce.tasks.orders import CallOrder, CallReport
-from mapreduce.tasks.shared_folder import current_folder, set_running_call, watch_commands
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 from mapreduce.tasks.temporary.listing import temporary_files
 

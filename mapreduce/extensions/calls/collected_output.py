@@ -16,8 +16,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from tempfile import TemporaryFile
 
-from mapreduce.tasks.shared_folder import current_folder
-from mapreduce.tasks.task_files import stay_one
+from mapreduce.tasks.child.shared_folder import current_folder
+from mapreduce.tasks.child.task_files import stay_one
 
 __all__ = ["CollectedOutput"]
 

@@ -19,11 +19,11 @@ from mapreduce.system.command_lines import MAX_TEXT_CHARS, variables_in
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.path_texts import lacks_folder
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
+from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks, surroundings
 from mapreduce.tasks.noticing.differences import host_name
 from mapreduce.tasks.noticing.given_paths import paths_of_program, refuse_unreached, starts_commands
 from mapreduce.tasks.noticing.notices import PROGRAM, Notice
-from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["Seen", "look_around", "variables_named"]
 

@@ -51,11 +51,11 @@ from mapreduce.planned import Keep, PlannedJob
 from mapreduce.reports.report.progress import Progress
 from mapreduce.system.timed_queues import next_within
 from mapreduce.system.warning_lines import ReuseLine
-from mapreduce.tasks import child_output
-from mapreduce.tasks.orders import CallReport
+from mapreduce.tasks.common.orders import CallReport
+from mapreduce.tasks.parent import child_output
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.child_pool import ChildPool
+    from mapreduce.tasks.parent.child_pool import ChildPool
 
 __all__ = ["JobSites"]
 

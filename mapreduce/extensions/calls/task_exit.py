@@ -30,7 +30,7 @@ from functools import partial
 
 from mapreduce.extensions.calls.open_files import close_open_files, flush_text_files, written_descriptors
 from mapreduce.packing.user_code.state.definitions import is_own
-from mapreduce.tasks.exit_work import do_exit_work, has_exit_work
+from mapreduce.tasks.child.exit_work import do_exit_work, has_exit_work
 
 __all__ = ["TaskExit"]
 

@@ -43,7 +43,7 @@ from mapreduce.system.optional_files import read_in
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
-from mapreduce.tasks.shared_folder import current_folder
+from mapreduce.tasks.child.shared_folder import current_folder
 
 __all__ = ["FileCommand", "FilePlaces", "locale_of"]
 

@@ -27,6 +27,6 @@ Other folders take part in these topics:
 - Falling back: `fallback` acts on the decision. `mapreduce.extensions.calls.direct.departure` hands the calls
   over, and `p2p.extensions.shares.client.leaving` takes back their changes.
 - Workers that are told apart: `worker_identity` recognises such a script, and
-  `mapreduce.extensions.calls.direct.headcount` limits its workers. `mapreduce.tasks.beginning_anew` restarts
-  a worker with the script's hash seed.
+  `mapreduce.extensions.calls.direct.headcount` limits its workers. `mapreduce.tasks.child.beginning_anew`
+  restarts a worker with the script's hash seed.
 """

@@ -273,7 +273,7 @@ def carried_namespace(name: str, attributes: dict[str, Any]) -> dict[str, Any]:
         _remove_stub()
         _process.carried = ModuleType(name)
         vars(_process.carried).update(attributes, __getattr__=_rest_of(name))
-        if name != MAIN:  # `mapreduce.tasks.descendants` decides whether to replace the main module
+        if name != MAIN:  # `mapreduce.tasks.child.descendants` decides whether to replace the main module
             _process.carried.__spec__ = spec_without_file(name)
             _put_in_place(_process.carried)
     return vars(_process.carried)

@@ -50,7 +50,8 @@ from mapreduce.tasks.attempts.user_results import (
     refuse_pairs,
     value_order_of,
 )
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.task_files import SharedRuns, file_lock, resident_bytes, stay_one
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -61,7 +62,6 @@ from mapreduce.tasks.orders import (
     task_kind,
 )
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.task_files import SharedRuns, file_lock, resident_bytes, stay_one
 
 if TYPE_CHECKING:
     from mapreduce.records.columns.shuffle import TableOutput

@@ -21,11 +21,11 @@ from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.tasks.attempts.attempt_sample import AttemptSample
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
 from mapreduce.tasks.attempts.watching import taken_input
-from mapreduce.tasks.call_marks import CallMark
 from mapreduce.tasks.calls.caller import Caller, CallSetup
+from mapreduce.tasks.common.call_marks import CallMark
+from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, SampleOrder, TaskSaved, task_kind
 from mapreduce.tasks.division.forcing import forcing
 from mapreduce.tasks.division.pace import LONG_CALL_S
-from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder, TaskSaved, task_kind
 
 __all__ = ["AttemptCalls", "ParentLink"]
 
@@ -90,7 +90,7 @@ class AttemptCalls(AttemptSample, ABC):
 
     def holds_objects(self) -> bool:
         """See `CallingAttempt`."""
-        from mapreduce.tasks.function_state import may_hold_objects
+        from mapreduce.tasks.child.function_state import may_hold_objects
 
         return may_hold_objects(self._planned_step, task_kind(self._order))
 
@@ -110,7 +110,7 @@ class AttemptCalls(AttemptSample, ABC):
     @property
     def is_at_first_row(self) -> bool:
         """Whether no function that may have state has got more than one row, or else one batch."""
-        from mapreduce.tasks.function_state import may_remember_rows
+        from mapreduce.tasks.child.function_state import may_remember_rows
 
         passed = self.caller.passed
         if passed is None or not isinstance(self._order, MapOrder):

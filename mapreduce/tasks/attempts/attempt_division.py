@@ -26,6 +26,15 @@ from mapreduce.tasks.attempts.attempt_output import check_pair
 from mapreduce.tasks.attempts.column_watch import add_seen_columns, seen_columns
 from mapreduce.tasks.attempts.idle_advice import Wholeness
 from mapreduce.tasks.attempts.watching import taken_input
+from mapreduce.tasks.common.orders import (
+    MapOrder,
+    ReduceOrder,
+    SampleOrder,
+    TaskDone,
+    TaskProgress,
+    TaskSaved,
+    task_kind,
+)
 from mapreduce.tasks.division.divider import Divider, TapeFull
 from mapreduce.tasks.division.forcing import is_kept_whole
 from mapreduce.tasks.division.input_stamps import Stamp, is_unchanged, stamp_of
@@ -47,15 +56,6 @@ from mapreduce.tasks.division.task_functions import (
 from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 from mapreduce.tasks.noticing.notices import WARNING, Notice
 from mapreduce.tasks.noticing.surroundings import take_notices
-from mapreduce.tasks.orders import (
-    MapOrder,
-    ReduceOrder,
-    SampleOrder,
-    TaskDone,
-    TaskProgress,
-    TaskSaved,
-    task_kind,
-)
 
 __all__ = ["AttemptDivision"]
 

@@ -40,7 +40,8 @@ from mapreduce.tasks.attempts.setup_hook import run_setup
 from mapreduce.tasks.attempts.skipped_records import Skipped, lenient_results
 from mapreduce.tasks.attempts.user_results import items_of, iterable_results, refuse_pairs
 from mapreduce.tasks.calls.inner_calls import job_call
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.task_files import stay_one
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -50,7 +51,6 @@ from mapreduce.tasks.orders import (
     TaskProgress,
     task_kind,
 )
-from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
     from mapreduce.tasks.division.divider import Divider

@@ -40,7 +40,8 @@ from mapreduce.tasks.attempts.dataset_rows import (
 from mapreduce.tasks.attempts.user_results import (
     is_pair,
 )
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.task_files import OutputFile, SharedRuns, TaskFiles, stay_one
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -48,7 +49,6 @@ from mapreduce.tasks.orders import (
     TaskProgress,
 )
 from mapreduce.tasks.ranges.reducing import SLICE_VALUES
-from mapreduce.tasks.task_files import OutputFile, SharedRuns, TaskFiles, stay_one
 
 CHUNK_PAIRS = 4096
 

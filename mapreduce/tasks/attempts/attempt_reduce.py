@@ -30,14 +30,14 @@ from mapreduce.tasks.attempts.user_results import (
     value_order_of,
 )
 from mapreduce.tasks.calls.inner_calls import InnerCall, job_call
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.task_files import SharedRuns, TaskFiles
+from mapreduce.tasks.common.orders import (
     Order,
     ReduceOrder,
     StepSetup,
     TaskProgress,
 )
 from mapreduce.tasks.ranges.reducing import Cores, RangeReducer, slices_of
-from mapreduce.tasks.task_files import SharedRuns, TaskFiles
 
 Group = tuple[Any, Iterable[Any]]
 

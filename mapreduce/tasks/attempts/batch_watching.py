@@ -12,7 +12,7 @@ from time import monotonic, process_time
 
 from mapreduce.reports.traces.live import Live
 from mapreduce.reports.traces.sampler import sampler
-from mapreduce.tasks.orders import CallOrder, CallReport, TaskError, TaskProgress
+from mapreduce.tasks.common.orders import CallOrder, CallReport, TaskError, TaskProgress
 
 __all__ = ["batch_watch"]
 

@@ -16,11 +16,11 @@ from mapreduce.plan import task_name
 from mapreduce.planned import PlannedJob
 from mapreduce.records.values import class_lookup
 from mapreduce.tasks.attempts.task_errors import describe
-from mapreduce.tasks.orders import CallOrder, CallReport, StepSetup, TaskError
-from mapreduce.tasks.shared_folder import stay_in_folder
+from mapreduce.tasks.child.shared_folder import stay_in_folder
+from mapreduce.tasks.child.task_files import file_lock, stay_one
+from mapreduce.tasks.common.orders import CallOrder, CallReport, StepSetup, TaskError
+from mapreduce.tasks.common.worker_numbers import ASK_FOR_NUMBER, asked_number
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
-from mapreduce.tasks.task_files import file_lock, stay_one
-from mapreduce.tasks.worker_numbers import ASK_FOR_NUMBER, asked_number
 
 __all__ = ["end_calls", "end_task_of_calls", "run_batch"]
 

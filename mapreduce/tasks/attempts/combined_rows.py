@@ -24,8 +24,8 @@ from mapreduce.steps.operations import Aggregate
 from mapreduce.steps.plain_summaries import AggregateForm
 from mapreduce.tasks.attempts.attempt_output import check_pair
 from mapreduce.tasks.attempts.row_attempt import rows_among
-from mapreduce.tasks.orders import StepSetup
-from mapreduce.tasks.task_files import TaskFiles
+from mapreduce.tasks.child.task_files import TaskFiles
+from mapreduce.tasks.common.orders import StepSetup
 
 __all__ = ["combined_states", "passed_states"]
 

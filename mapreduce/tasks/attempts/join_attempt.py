@@ -28,7 +28,7 @@ from mapreduce.records.values.columns import MARKED, pack_marked, unpack_column
 from mapreduce.records.values.keys import Pair
 from mapreduce.steps.plain import JoinForm
 from mapreduce.tasks.attempts.row_attempt import MappedBatch, PlainAttempt, rows_of_side
-from mapreduce.tasks.orders import MapOrder
+from mapreduce.tasks.common.orders import MapOrder
 
 __all__ = ["JoinAttempt"]
 

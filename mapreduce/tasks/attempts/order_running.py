@@ -25,12 +25,12 @@ from mapreduce.tasks.attempts.initializers import initialize
 from mapreduce.tasks.attempts.outgrown import warn_if_outgrown
 from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.attempts.watching import AttemptWatch
-from mapreduce.tasks.call_marks import CallMark
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.statuses import looks_like_outage
-from mapreduce.tasks.division.tape_files import TapeReader
-from mapreduce.tasks.noticing.surroundings import take_notices
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.shared_folder import stay_in_folder
+from mapreduce.tasks.child.task_files import SharedRuns, stay_one
+from mapreduce.tasks.common.call_marks import CallMark
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -41,10 +41,10 @@ from mapreduce.tasks.orders import (
     TaskSaved,
     pack_report,
 )
+from mapreduce.tasks.division.tape_files import TapeReader
+from mapreduce.tasks.noticing.surroundings import take_notices
 from mapreduce.tasks.ranges.reducing import Cores
-from mapreduce.tasks.shared_folder import stay_in_folder
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
-from mapreduce.tasks.task_files import SharedRuns, stay_one
 from mapreduce.tasks.temporary.listing import temporary_files
 
 __all__ = ["Recording", "run_order"]

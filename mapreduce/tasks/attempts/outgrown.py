@@ -15,7 +15,7 @@ from mapreduce.job import PARTITION, TotalOrder, batch_kind
 from mapreduce.plan import BYTES_PER_PARTITION, default_partitions
 from mapreduce.planned import PlannedStep
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.orders import ReduceOrder, StepSetup
+from mapreduce.tasks.common.orders import ReduceOrder, StepSetup
 
 __all__ = ["idle_slots_warning", "warn_if_outgrown"]
 

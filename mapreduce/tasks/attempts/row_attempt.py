@@ -58,7 +58,7 @@ from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import in_pieces
 from mapreduce.tasks.attempts.skipped_records import lenient_results
 from mapreduce.tasks.attempts.table_weights import Scale
-from mapreduce.tasks.orders import MapOrder
+from mapreduce.tasks.common.orders import MapOrder
 from mapreduce.tasks.ranges.reducing import SLICE_VALUES
 
 

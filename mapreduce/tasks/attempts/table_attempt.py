@@ -57,8 +57,8 @@ from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.attempts.absent_columns import announce_absent, without_notes
 from mapreduce.tasks.attempts.dataset_rows import in_pieces
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
-from mapreduce.tasks.orders import MapOrder, ReduceOrder, SampleOrder
-from mapreduce.tasks.task_files import stay_one
+from mapreduce.tasks.child.task_files import stay_one
+from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, SampleOrder
 
 # A task's *held bytes* are the size of the rows that it may sort at once. Its other limits follow from them.
 MAX_HELD_BYTES = 256 << 20

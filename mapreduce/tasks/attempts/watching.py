@@ -21,7 +21,7 @@ from mapreduce.reports.traces.sampler import Sampler
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
 from mapreduce.tasks.attempts.idle_advice import IdleAdvice
 from mapreduce.tasks.attempts.unsaved_advice import UnsavedAdvice
-from mapreduce.tasks.orders import Order, ReduceOrder, TaskProgress
+from mapreduce.tasks.common.orders import Order, ReduceOrder, TaskProgress
 from mapreduce.tasks.ranges.guards import readable_counters
 
 if TYPE_CHECKING:

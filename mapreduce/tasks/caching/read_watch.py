@@ -45,11 +45,11 @@ from mapreduce.tasks.caching.read_states import (
     state_of_variable,
 )
 from mapreduce.tasks.caching.reads import FILE, LIBRARY, NEEDED, PEER, UNNAMED, USER, VARIABLE, WRITTEN, Read
+from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import frame_owners, hooks, notices
 from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse
 from mapreduce.tasks.noticing.other_spellings import first_missing
-from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
 

@@ -18,7 +18,7 @@ None of them decides anything. It tells the caller what it knows of a failure, a
 one table in `retry_rule`. Each protects its rows with the one kind of snapshot in `row_snapshots`.
 
 A call that crashes or hangs cannot ask. The parent process finds it in the *mark*
-(`mapreduce.tasks.call_marks`), and the engine counts that for its row
+(`mapreduce.tasks.common.call_marks`), and the engine counts that for its row
 (`mapreduce.engines.protocol.failed_calls`). The row is skipped, or given to its fallback, only if another row
 succeeds where it fails (`witnesses`).
 

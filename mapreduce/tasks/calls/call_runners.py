@@ -26,8 +26,8 @@ from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import step_end
 from mapreduce.reports.traces.call_stacks import running_calls
+from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
-from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
     import asyncio

@@ -26,14 +26,14 @@ from mapreduce.system.own_secrets import hidden
 from mapreduce.system.plain_text import plain
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
-from mapreduce.tasks.call_marks import AT, INSIDE, CallMark
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.statuses import UNAUTHORIZED, answer_in, waiting_line
 from mapreduce.tasks.calls.tries import Tried, Tries
+from mapreduce.tasks.child.task_files import stay_one
+from mapreduce.tasks.common.call_marks import AT, INSIDE, CallMark
 from mapreduce.tasks.division.pace import CHECK_EVERY_S
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
-from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call

@@ -30,10 +30,10 @@ from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
 from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.division.pace import CHECK_EVERY_S, COST_FRACTION, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
 from mapreduce.tasks.division.whole_reasons import JOBS, interface_of, is_ours
 from mapreduce.tasks.ranges.guards import readable_counters
-from mapreduce.tasks.task_files import stay_one
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from mapreduce.context import task
 from mapreduce.errors import InputError
 from mapreduce.fragments import FailedCall, Trial
-from mapreduce.tasks.call_marks import CallMark
 from mapreduce.tasks.calls.statuses import Answer, Waits
+from mapreduce.tasks.common.call_marks import CallMark
 
 __all__ = ["Tried", "Tries", "UsedUp"]
 

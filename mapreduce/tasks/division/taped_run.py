@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from mapreduce.errors import BadValue
 from mapreduce.fragments import TapeExtent
 from mapreduce.tasks.attempts.user_results import checked_counters
-from mapreduce.tasks.call_marks import AT
 from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.common.call_marks import AT
 from mapreduce.tasks.division.call_counters import added_since
 from mapreduce.tasks.division.forcing import forcing
 from mapreduce.tasks.division.saving import SavePoint, SavePoints

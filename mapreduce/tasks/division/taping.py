@@ -24,8 +24,8 @@ from mapreduce.context import task
 from mapreduce.errors import BadValue
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.tasks.attempts.skipped_records import Skipped
-from mapreduce.tasks.call_marks import AT, INSIDE, ROW
 from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW
 from mapreduce.tasks.division.call_counters import CallCounters
 from mapreduce.tasks.division.own_time import STALL_S
 from mapreduce.tasks.division.pace import COST_FRACTION, LONG_CALL_S, VALUE_COST_S, Pace

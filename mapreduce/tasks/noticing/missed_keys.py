@@ -17,8 +17,8 @@ from contextlib import ExitStack
 from mapreduce.errors import InputError
 from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.optional_files import bytes_in
+from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks
-from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["MissedKeys", "guard_script"]
 

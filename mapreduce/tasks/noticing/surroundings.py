@@ -27,11 +27,11 @@ from mapreduce.system.key_files import KEY_ENDINGS, is_key_name
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.path_texts import Spelling, is_spelt_as_path, lacks_folder, paths_in
 from mapreduce.system.plain_text import some_of
+from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks, notices
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, host_name, value_mark
 from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared, is_stub
-from mapreduce.tasks.shared_folder import current_folder
 
 if TYPE_CHECKING:
     from mapreduce.tasks.noticing.missed_keys import MissedKeys

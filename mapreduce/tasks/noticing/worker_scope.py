@@ -26,12 +26,12 @@ from contextlib import suppress
 from mapreduce.packing.user_code.whose_code import is_installed, is_users_file
 from mapreduce.system.key_files import KEY_ENDINGS
 from mapreduce.system.path_texts import folder_of, is_spelt_as_path, lacks_folder
+from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import listings, notices
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, PathUse, Whose
 from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
 from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, from_home
 from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared, is_stub
-from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["WorkerScope"]
 

@@ -9,7 +9,7 @@ import os
 from contextlib import suppress
 
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
-from mapreduce.tasks.shared_folder import current_folder
+from mapreduce.tasks.child.shared_folder import current_folder
 
 __all__ = ["in_working_folder", "is_shared", "is_stub"]
 

@@ -31,9 +31,9 @@ from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.values.columns import pack_column, unpack_column
 from mapreduce.reports.traces.sampler import add_from_copy, sample_copy
 from mapreduce.system.whole_files import discard
-from mapreduce.tasks.child_output import MAX_TASK_OUTPUT_BYTES
-from mapreduce.tasks.fresh_globals import end_as, flush_streams
-from mapreduce.tasks.orders import STACK_SIGNAL
+from mapreduce.tasks.child.fresh_globals import end_as, flush_streams
+from mapreduce.tasks.common.orders import STACK_SIGNAL
+from mapreduce.tasks.parent.child_output import MAX_TASK_OUTPUT_BYTES
 from mapreduce.tasks.ranges.guards import CHANGED_STATE, FAILED, REASONS, Guards
 from mapreduce.tasks.ranges.reducing import Ranges
 from mapreduce.tasks.ranges.state import State

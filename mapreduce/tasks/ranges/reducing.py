@@ -26,7 +26,7 @@ from mapreduce.records.shuffle.gathering import Lists, SortedGroups
 from mapreduce.system.core_waits import ran_and_waited_s
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.orders import TaskDone
+    from mapreduce.tasks.common.orders import TaskDone
     from mapreduce.tasks.ranges.parallel import Parallel
 
 __all__ = ["Cores", "RangeReducer", "Ranges", "slices_of"]

@@ -23,8 +23,8 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-from mapreduce.tasks.child_output import ChildOutput
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.parent.child_output import ChildOutput
+from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.starting import (
     BE_LOCAL_TEMPLATE,
     FORK,

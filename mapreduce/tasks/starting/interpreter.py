@@ -52,7 +52,7 @@ __all__ = [
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
 _BOOT = (
     "import gc, sys; gc.disable(); sys.path.append({root!r}) if {root!r} not in sys.path else None; "
-    "from mapreduce.tasks.child import main, preload; preload(for_calls={for_calls}); {start}"
+    "from mapreduce.tasks.child.main import main, preload; preload(for_calls={for_calls}); {start}"
 )
 _AS_CHILD = "main({})"
 _AS_TEMPLATE = "from mapreduce.tasks.starting.template import serve; main(serve({}))"
@@ -229,7 +229,9 @@ def _take_early() -> Started | None:
 
 def _start_early(*, for_calls: bool = False) -> None:
     # Once the pool or a child's code is imported, there is nothing left to overlap.
-    is_cold = not {"mapreduce.tasks.child_pool", "mapreduce.tasks.child"}.intersection(sys.modules)
+    is_cold = not {"mapreduce.tasks.parent.child_pool", "mapreduce.tasks.child.main"}.intersection(
+        sys.modules
+    )
     # The socket would take the number of a closed standard stream.
     if is_cold and not _early and None not in (sys.stdin, sys.stdout, sys.stderr):
         with suppress(OSError):  # the pool will try again, and report the error

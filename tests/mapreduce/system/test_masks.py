@@ -23,10 +23,10 @@ from mapreduce.system.own_secrets import hidden, own_mask
 from mapreduce.tasks.attempts.error_lines import MAX_MESSAGE_CHARS, error_line
 from mapreduce.tasks.caching.read_states import is_secret
 from mapreduce.tasks.calls.caller import _say
-from mapreduce.tasks.child_output import Printed
-from mapreduce.tasks.masking import masked
+from mapreduce.tasks.common.orders import CallReport, TaskDone
 from mapreduce.tasks.noticing.notices import READ, WARNING, Notice
-from mapreduce.tasks.orders import CallReport, TaskDone
+from mapreduce.tasks.parent.child_output import Printed
+from mapreduce.tasks.parent.masking import masked
 from p2p.messages.specs import are_alike, pack_spec
 
 KEY = "sk-madeup-0123456789"

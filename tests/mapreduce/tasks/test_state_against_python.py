@@ -5,7 +5,7 @@ import os
 import pytest
 
 from mapreduce.engines.local.local_attempts import LocalAttempts
-from mapreduce.tasks.orders import TaskDone, TaskError
+from mapreduce.tasks.common.orders import TaskDone, TaskError
 from tests.mapreduce.tasks.state_programs import FAULTS, Program
 from tests.seeds import seeds
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.tasks.child_pool import ChildPool
+from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.temporary import leftovers
 from mapreduce.tasks.temporary.entries import PRUNE_AFTER, FileList
 

@@ -16,7 +16,7 @@ from mapreduce.packing.specs.spec import InputSplit
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.tasks.attempts.task_errors import _kind_of
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     BlockQuestion,
     Report,
     TaskDone,

@@ -15,8 +15,8 @@ from mapreduce.engines.protocol.failures import INPUT_GONE
 from mapreduce.engines.protocol.record import StageKind
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.shuffle.run_ranges import RunRange
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import ReduceOrder, TaskError
+from mapreduce.tasks.common.orders import ReduceOrder, TaskError
+from mapreduce.tasks.parent.loads import Load
 from membership.view import NodeId
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles

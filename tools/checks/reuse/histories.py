@@ -36,9 +36,9 @@ import ringreduce as rr
 from mapreduce.engines.kept.directory import KeptDirectory
 from mapreduce.engines.kept.parts import StepReuse
 from mapreduce.packing.user_code.code import load_file, replace_job
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.inline import InlineExecutor
-from mapreduce.tasks.orders import ReduceOrder
+from mapreduce.tasks.common.orders import ReduceOrder
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.inline import InlineExecutor
 
 EDITS = 3
 HARMLESS = ("move", "third", "unused", "touch", "comment")

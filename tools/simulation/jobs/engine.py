@@ -21,8 +21,8 @@ from mapreduce.plan import Split
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.values.columns import unpack_column
 from mapreduce.tasks.attempts.attempt import Attempt
-from mapreduce.tasks.orders import MapOrder, Order, ReduceOrder, SampleOrder, StepSetup, TaskDone
-from mapreduce.tasks.task_files import SharedRuns
+from mapreduce.tasks.child.task_files import SharedRuns
+from mapreduce.tasks.common.orders import MapOrder, Order, ReduceOrder, SampleOrder, StepSetup, TaskDone
 from tools.simulation.jobs.workloads import SPLIT_BYTES, Workload, scratch
 
 __all__ = ["Made", "Run", "make"]

@@ -4,7 +4,7 @@ Theory
 ------
 Everything that a peer's process asks of its operating system is replaced, and nothing else. The product's own
 code runs from its entry points on: `p2p.process.runner.run_peer` for a peer, `p2p.client.swarm.Swarm` for a
-client, `mapreduce.tasks.child` for user code. So a change to how a peer is put together is simulated the
+client, `mapreduce.tasks.child.main` for user code. So a change to how a peer is put together is simulated the
 moment it is made.
 
 ================  ======================================================================================

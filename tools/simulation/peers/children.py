@@ -1,4 +1,4 @@
-"""The processes that run user code: the real `mapreduce.tasks.child` behind the real `ChildPool`, no fork.
+"""The processes that run user code: the real child's code behind the real `ChildPool`, with no fork.
 
 What is replaced is what the system does for them: starting and ending a process, the socket and the pipe
 between parent and child, and waiting at both. Orders, loads and reports travel as the same bytes. The
@@ -16,14 +16,15 @@ from types import SimpleNamespace
 from typing import Any
 
 from mapreduce.context import TaskContext, task
-from mapreduce.tasks import child, child_state
-from mapreduce.tasks import child_pool as executor
 from mapreduce.tasks.attempts import order_running
-from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
 from mapreduce.tasks.calls import caller, inner_calls, witnesses
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.child import child_state
+from mapreduce.tasks.child import main as child
+from mapreduce.tasks.child.task_files import SharedRuns
+from mapreduce.tasks.common.call_marks import Marked, mark_path, read_mark
 from mapreduce.tasks.division import divider, own_time, taped_run, taping
-from mapreduce.tasks.task_files import SharedRuns
+from mapreduce.tasks.parent import child_pool as executor
+from mapreduce.tasks.parent.child_process import Child
 from p2p.tasks import preloading
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process

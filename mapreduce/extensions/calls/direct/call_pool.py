@@ -9,12 +9,12 @@ import shutil
 from collections.abc import Iterator
 
 from mapreduce.system.whole_files import discard
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.descendants import modules_path
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import CallOrder, ScriptAnswer, crash_path
-from mapreduce.tasks.worker_numbers import take_number
+from mapreduce.tasks.child.descendants import modules_path
+from mapreduce.tasks.common.orders import CallOrder, ScriptAnswer, crash_path
+from mapreduce.tasks.common.worker_numbers import take_number
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.loads import Load
 
 __all__ = ["CallPool", "remove_files_of"]
 

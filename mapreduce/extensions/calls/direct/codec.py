@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from mapreduce.extensions.calls.call_mapper import AS_NEW, HOLDS_FILES, STATE_KEPT, Outcome
 from mapreduce.extensions.calls.direct.sites import Cut, Ended, Event, Outcomes, Output
 from mapreduce.packing.user_code.pickles import opened
-from mapreduce.tasks.orders import CallReport
+from mapreduce.tasks.common.orders import CallReport
 
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.programs import Pickled

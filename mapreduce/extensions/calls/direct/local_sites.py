@@ -54,11 +54,18 @@ from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.system.machine import current_directory, warn_if_memory_is_not_enforced
 from mapreduce.system.whole_files import discard
 from mapreduce.system.work_directory import WorkDirectory
-from mapreduce.tasks import child_output
-from mapreduce.tasks.child_pool import ChildDied
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.loads import Load, packed_code
-from mapreduce.tasks.orders import CallOrder, CallReport, ScriptAnswer, ScriptQuestion, StepSetup, TaskError
+from mapreduce.tasks.common.orders import (
+    CallOrder,
+    CallReport,
+    ScriptAnswer,
+    ScriptQuestion,
+    StepSetup,
+    TaskError,
+)
+from mapreduce.tasks.parent import child_output
+from mapreduce.tasks.parent.child_pool import ChildDied
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.loads import Load, packed_code
 from mapreduce.tasks.starting.interpreter import discard_early
 
 __all__ = ["LocalSites"]

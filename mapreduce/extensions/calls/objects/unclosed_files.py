@@ -14,8 +14,8 @@ import stat
 from contextlib import suppress
 
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks
-from mapreduce.tasks.shared_folder import current_folder
 
 __all__ = ["note_acquired", "note_released"]
 

@@ -10,8 +10,8 @@ they differ                it depends on the process, as a random number does. W
                            until the program changes it further, and the user is warned.
 =========================  ==========================================================================
 
-A worker whose imports fail with the script's arguments repeats them without (`mapreduce.tasks.job_loading`).
-So a value that depends on the arguments counts as changed too.
+A worker whose imports fail with the script's arguments repeats them without
+(`mapreduce.tasks.child.job_loading`). So a value that depends on the arguments counts as changed too.
 
 The import protects the user's files (`mapreduce.packing.user_code.repeated_imports`).
 

@@ -50,8 +50,8 @@ from mapreduce.extensions.calls.direct.sites import (
 from mapreduce.system.difference_rule import catching
 from mapreduce.system.peer_names import name_of, named
 from mapreduce.system.sharing.lazy_share import LazyShare
-from mapreduce.tasks.orders import CallReport, unpack_report
-from mapreduce.tasks.worker_numbers import ASK_FOR_NUMBER
+from mapreduce.tasks.common.orders import CallReport, unpack_report
+from mapreduce.tasks.common.worker_numbers import ASK_FOR_NUMBER
 from p2p.extensions.calls.client.batch_files import BatchFiles
 from p2p.extensions.calls.client.call_log import CallLog, LoggedBatch
 from p2p.extensions.calls.client.doubts import with_doubt

@@ -41,7 +41,7 @@ from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.stop_pipe import Stop, StopPipe
 from mapreduce.system.warning_lines import PREFIX
-from mapreduce.tasks.killing import is_exiting, signal_group
+from mapreduce.tasks.common.killing import is_exiting, signal_group
 from p2p.client.files import FileClient
 from p2p.errors import PeerError
 from p2p.extensions.each_and_launch.client.lost_pools import end_lost_pools

@@ -28,7 +28,7 @@ from mapreduce.engines.protocol.failures import is_discarded
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import JobPlan
-from mapreduce.tasks.orders import CallReport, ScriptAnswer, ScriptQuestion
+from mapreduce.tasks.common.orders import CallReport, ScriptAnswer, ScriptQuestion
 from membership.view import NodeId
 from p2p.core.part import JobPart
 from p2p.extensions.shares.peer.folder import Folder

@@ -8,8 +8,8 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.killing import is_exiting
+from mapreduce.tasks.common.killing import is_exiting
+from mapreduce.tasks.parent.child_process import Child
 from p2p.tasks.runner import TaskRunner
 
 __all__ = ["ShareWorkers"]

@@ -11,7 +11,7 @@ from mapreduce.engines.protocol.record import Failure, JobStatus
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import Restart
 from mapreduce.plan import Split
-from mapreduce.tasks.orders import MapOrder, TaskDone
+from mapreduce.tasks.common.orders import MapOrder, TaskDone
 from tests.mapreduce.fake_swarm import FakeSwarm, output_of, plan
 
 TICK_S = 0.01

@@ -80,7 +80,7 @@ print(*sys.modules)
     start, of_worker, of_client = printed(tmp_path, program)
     assert start == "early"
     assert not {*NOT_FOR_CALLS, "mapreduce.interfaces.sessions.session"} & set(of_worker.split())
-    assert not {*NOT_FOR_CALLS, "multiprocessing", "mapreduce.tasks.child"} & set(of_client.split())
+    assert not {*NOT_FOR_CALLS, "multiprocessing", "mapreduce.tasks.child.main"} & set(of_client.split())
 
 
 def test_a_cold_pool_does_without_pathlib(tmp_path: Path) -> None:

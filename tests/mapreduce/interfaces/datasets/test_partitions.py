@@ -10,7 +10,7 @@ from mapreduce.job import TotalOrder, batch, identity
 from mapreduce.planned import PlannedStep
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.tasks.attempts.outgrown import OUTGROWN_BYTES, warn_if_outgrown
-from mapreduce.tasks.orders import ReduceOrder, StepSetup
+from mapreduce.tasks.common.orders import ReduceOrder, StepSetup
 
 ROWS = [{"id": n % 17, "n": n} for n in range(100)]
 SHUFFLES = {

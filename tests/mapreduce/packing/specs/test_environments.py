@@ -17,8 +17,8 @@ from mapreduce.packing.user_code.environment import variables_of, variables_set
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live, unpack_live
 from mapreduce.system.masks import Mask
-from mapreduce.tasks.masking import masked
-from mapreduce.tasks.orders import TaskDone, TaskError, TaskProgress
+from mapreduce.tasks.common.orders import TaskDone, TaskError, TaskProgress
+from mapreduce.tasks.parent.masking import masked
 
 
 def bundled(root: Path, files: dict[str, str]) -> bundling.JobCode:

@@ -21,8 +21,8 @@ from mapreduce.planned import Keep, PlannedStep
 from mapreduce.system.masks import Mask
 from mapreduce.system.sharing.lazy_share import planning_with
 from mapreduce.system.sharing.paths import SharedPaths
-from mapreduce.tasks.child_output import Logged
-from mapreduce.tasks.masking import masked
+from mapreduce.tasks.parent.child_output import Logged
+from mapreduce.tasks.parent.masking import masked
 
 
 def encoded(message, *arguments, **extra):

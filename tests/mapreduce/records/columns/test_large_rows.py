@@ -8,7 +8,7 @@ import pyarrow as pa
 
 from mapreduce.records.columns.reduction import Reduction
 from mapreduce.records.columns.shuffle import Sorter
-from mapreduce.tasks.task_files import TaskFiles
+from mapreduce.tasks.child.task_files import TaskFiles
 
 
 def test_a_merge_of_large_rows_holds_only_a_few_and_keeps_their_order(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ from mapreduce.reports.traces.head import Head
 from mapreduce.reports.traces.journal import MEASURES, Journal
 from mapreduce.reports.traces.skew import find_skew
 from mapreduce.reports.traces.trace import HeavyKey, JobTrace
-from mapreduce.tasks.orders import TaskError
+from mapreduce.tasks.common.orders import TaskError
 
 
 def leader(name: str, at_s: float, max_bytes: int = 1 << 20) -> Journal:

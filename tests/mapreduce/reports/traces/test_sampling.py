@@ -80,7 +80,7 @@ def test_user_code_sees_no_thread_and_keeps_its_signals_and_forks() -> None:
         import threading
 
         from mapreduce.reports.traces.sampler import own_threads
-        from mapreduce.tasks.fresh_globals import can_be_copied
+        from mapreduce.tasks.child.fresh_globals import can_be_copied
 
         def mask(thread: str) -> int:
             return int(

@@ -22,7 +22,8 @@ from mapreduce.records.shuffle.run_format import DamagedRun, read_blocks
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.records.values.columns import unpack_column
 from mapreduce.tasks.attempts.attempt import Attempt
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.task_files import SharedRuns, TaskFiles, file_lock, resident_bytes
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     ReduceOrder,
@@ -34,7 +35,6 @@ from mapreduce.tasks.orders import (
     pack_report,
     unpack_report,
 )
-from mapreduce.tasks.task_files import SharedRuns, TaskFiles, file_lock, resident_bytes
 
 PLENTY = 1 << 40
 # Of the files that the attempts of this process share.

@@ -17,8 +17,8 @@ from mapreduce.plan import Split
 from mapreduce.records.values.columns import unpack_column
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.attempt_sample import MAX_SAMPLE_BYTES
-from mapreduce.tasks.orders import MapOrder, SampleOrder, StepSetup, TaskDone, pack_report
-from mapreduce.tasks.task_files import SharedRuns, file_lock
+from mapreduce.tasks.child.task_files import SharedRuns, file_lock
+from mapreduce.tasks.common.orders import MapOrder, SampleOrder, StepSetup, TaskDone, pack_report
 
 MEMORY_BYTES = 1 << 40
 

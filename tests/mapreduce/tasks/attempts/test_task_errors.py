@@ -6,7 +6,7 @@ import pytest
 
 from mapreduce.errors import JobError
 from mapreduce.tasks.attempts.task_errors import describe, no_debugger
-from mapreduce.tasks.orders import ReduceOrder, TaskError
+from mapreduce.tasks.common.orders import ReduceOrder, TaskError
 
 ORDER = ReduceOrder(task=1, attempt=2, runs=(), out_path="")
 

@@ -7,8 +7,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
-from mapreduce.tasks import function_state
 from mapreduce.tasks.calls import rate_limits, retry_rule, statuses
+from mapreduce.tasks.child import function_state
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from tests.mapreduce.tasks.calls import call_programs
 from tests.mapreduce.tasks.calls.call_programs import CALL_S, Program, shorten_waits

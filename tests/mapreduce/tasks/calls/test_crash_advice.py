@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from mapreduce.tasks.call_marks import CallMark, mark_path, read_mark
 from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.common.call_marks import CallMark, mark_path, read_mark
 
 
 @pytest.mark.parametrize("is_last_attempt", [True, False])

@@ -9,8 +9,8 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.records.shuffle.run_format import note_failed_read
-from mapreduce.tasks import function_state
 from mapreduce.tasks.calls import fallbacks, retry_rule
+from mapreduce.tasks.child import function_state
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.calls.test_row_snapshots import Handle

@@ -12,11 +12,11 @@ import ringreduce as rr
 from mapreduce.engines.protocol.failed_calls import MAX_TOLD, FailedCalls
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import FailedCall, Trial
-from mapreduce.tasks.call_marks import AT, INSIDE, ROW, CallMark, mark_path, read_mark
 from mapreduce.tasks.calls.tries import Tries
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW, CallMark, mark_path, read_mark
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
-from mapreduce.tasks.loads import Load
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.loads import Load
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
-from mapreduce.tasks.call_marks import AT
 from mapreduce.tasks.calls import caller, rate_limits
 from mapreduce.tasks.calls.rate_limits import interval_s
+from mapreduce.tasks.common.call_marks import AT
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import either as either  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing

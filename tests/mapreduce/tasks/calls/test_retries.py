@@ -11,8 +11,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import RestRequest
-from mapreduce.tasks import function_state
 from mapreduce.tasks.calls.retry_rule import FIRST_PAUSE_S, pause_s
+from mapreduce.tasks.child import function_state
 from mapreduce.tasks.division import row_copies
 from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.saving import SavePoint, SavePoints

@@ -10,10 +10,10 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.planned import PlannedStep
-from mapreduce.tasks import function_state
 from mapreduce.tasks.attempts import attempt_calls
-from mapreduce.tasks.call_marks import AT
-from mapreduce.tasks.function_state import may_hold_objects
+from mapreduce.tasks.child import function_state
+from mapreduce.tasks.child.function_state import may_hold_objects
+from mapreduce.tasks.common.call_marks import AT
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.division.scenes import ROWS

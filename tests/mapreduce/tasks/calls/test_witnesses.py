@@ -7,8 +7,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import FailedCall, Trial
-from mapreduce.tasks.call_marks import ROW, CallMark
 from mapreduce.tasks.calls.tries import Tries
+from mapreduce.tasks.common.call_marks import ROW, CallMark
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import either as either  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing

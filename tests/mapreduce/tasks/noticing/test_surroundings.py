@@ -359,7 +359,7 @@ def test_the_search_of_urllib_for_proxies_is_not_named(warned):
 @pytest.mark.slow
 def test_local_work_starts_without_the_observer_and_the_judge():
     modules = (
-        "mapreduce.tasks.child, mapreduce.engines.local.job_run, mapreduce.extensions.calls.direct.codec"
+        "mapreduce.tasks.child.main, mapreduce.engines.local.job_run, mapreduce.extensions.calls.direct.codec"
     )
     command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
     imported = subprocess.check_output(command, text=True).split()

@@ -16,7 +16,7 @@ from mapreduce.extensions.calls import call_mapper
 from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.sharing.readonly_paths import readonly_paths, with_readonly
 from mapreduce.system.sharing.working_folder import WorkingFolder
-from mapreduce.tasks import shared_folder
+from mapreduce.tasks.child import shared_folder
 from mapreduce.tasks.noticing import differences, hooks, notices, other_spellings, surroundings
 from mapreduce.tasks.noticing.observer import Observer
 from mapreduce.tasks.noticing.tool_arguments import tools_arguments

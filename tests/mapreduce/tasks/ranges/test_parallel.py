@@ -14,8 +14,8 @@ from mapreduce.errors import TaskFailed
 from mapreduce.packing.user_code.code import load_file, replace_job
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.records.values.columns import pack_column
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.child_process import Child
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="tasks fork on Linux only")
 

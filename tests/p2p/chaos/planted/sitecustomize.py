@@ -15,8 +15,8 @@ def _takeover_forgets_counters() -> None:
 
 
 def _retry_reads_one_record() -> None:
-    from mapreduce.tasks.child_pool import ChildPool
-    from mapreduce.tasks.orders import MapOrder
+    from mapreduce.tasks.common.orders import MapOrder
+    from mapreduce.tasks.parent.child_pool import ChildPool
 
     submit = ChildPool.submit
 
@@ -29,7 +29,7 @@ def _retry_reads_one_record() -> None:
 
 
 def _failed_process_goes_on() -> None:
-    from mapreduce.tasks.passed_rows import PassedRows
+    from mapreduce.tasks.child.passed_rows import PassedRows
 
     PassedRows.may_have_state = lambda *_: False  # type: ignore[method-assign]
 

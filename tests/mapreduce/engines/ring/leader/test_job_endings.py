@@ -25,7 +25,7 @@ import pytest
 from mapreduce import Job, task
 from mapreduce.engines.local import job_run
 from mapreduce.errors import EnvironmentFailed, JobError, RanTooLong, TaskFailed, UsageError
-from mapreduce.tasks.child_output import MAX_TASK_OUTPUT_BYTES
+from mapreduce.tasks.parent.child_output import MAX_TASK_OUTPUT_BYTES
 from tests.mapreduce.conftest import GONE_S, Place, line_of, once, ones, totals
 
 PATIENCE_S = 30.0

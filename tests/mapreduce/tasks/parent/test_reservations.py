@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from mapreduce.system.resources import Resources
-from mapreduce.tasks.child_process import Child
-from mapreduce.tasks.reservations import Reservations
+from mapreduce.tasks.parent.child_process import Child
+from mapreduce.tasks.parent.reservations import Reservations
 
 GPU = {"gpu": 1}
 

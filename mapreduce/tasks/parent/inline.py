@@ -1,8 +1,8 @@
 """Runs tasks in the caller's own process and terminal, one after another: for debuggers and profilers.
 
-`InlineExecutor` stands in for `mapreduce.tasks.child_pool.ChildPool` in the embedded engine, so splits,
-attempts and outputs are the same.  What a child would guard against is not guarded against here: there is no
-memory limit, no time limit, and `os._exit` in user code ends the caller.
+`InlineExecutor` stands in for `mapreduce.tasks.parent.child_pool.ChildPool` in the embedded engine, so
+splits, attempts and outputs are the same.  What a child would guard against is not guarded against here:
+there is no memory limit, no time limit, and `os._exit` in user code ends the caller.
 
 Shell: runs user code.
 """
@@ -22,12 +22,12 @@ from mapreduce.instances import leave_step
 from mapreduce.planned import PlannedJob
 from mapreduce.reports.traces.sampler import stop_sampler
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks import task_files
 from mapreduce.tasks.attempts.order_running import Recording, run_order
 from mapreduce.tasks.attempts.task_errors import is_of_debugger
-from mapreduce.tasks.child_process import how_it_ended
-from mapreduce.tasks.fresh_globals import CopyEnded, can_be_copied, run_in_copy
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child import task_files
+from mapreduce.tasks.child.fresh_globals import CopyEnded, can_be_copied, run_in_copy
+from mapreduce.tasks.child.task_files import SharedRuns
+from mapreduce.tasks.common.orders import (
     Order,
     Report,
     SampleOrder,
@@ -36,7 +36,7 @@ from mapreduce.tasks.orders import (
     pack_report,
     unpack_report,
 )
-from mapreduce.tasks.task_files import SharedRuns
+from mapreduce.tasks.parent.child_process import how_it_ended
 
 __all__ = ["InlineExecutor", "InlineWorker"]
 
@@ -146,7 +146,7 @@ class InlineExecutor:
         """Whether an order would leave a sample in its functions' state, and a copy can prevent that."""
         if not isinstance(order, SampleOrder):
             return False
-        from mapreduce.tasks.function_state import may_have_state
+        from mapreduce.tasks.child.function_state import may_have_state
 
         if not may_have_state(self._job.steps[setup.step], "sample"):
             return False

@@ -20,14 +20,14 @@ from mapreduce.packing.user_code.revised.revisions import Revision
 from mapreduce.packing.user_code.unloading import Unloader
 from mapreduce.planned import PlannedJob
 from mapreduce.records.values.kinds import forget_kinds
-from mapreduce.tasks.call_marks import CallMark, mark_path
-from mapreduce.tasks.copied_classes import CopiedClasses
-from mapreduce.tasks.descendants import Descendants
-from mapreduce.tasks.job_loading import load, load_as_the_script
+from mapreduce.tasks.child.copied_classes import CopiedClasses
+from mapreduce.tasks.child.descendants import Descendants
+from mapreduce.tasks.child.job_loading import load, load_as_the_script
+from mapreduce.tasks.child.task_files import SharedRuns
+from mapreduce.tasks.common.call_marks import CallMark, mark_path
+from mapreduce.tasks.common.orders import STACK_SIGNAL, StepSetup, crash_path
 from mapreduce.tasks.noticing import surroundings
-from mapreduce.tasks.orders import STACK_SIGNAL, StepSetup, crash_path
 from mapreduce.tasks.starting.imports import Imports
-from mapreduce.tasks.task_files import SharedRuns
 
 if TYPE_CHECKING:
     from mapreduce.engines.kept.recording import Recorder

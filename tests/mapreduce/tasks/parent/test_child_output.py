@@ -2,7 +2,7 @@
 
 import os
 
-from mapreduce.tasks.child_output import HOLD_S, SHOWN_OUTPUT_BYTES, ChildOutput
+from mapreduce.tasks.parent.child_output import HOLD_S, SHOWN_OUTPUT_BYTES, ChildOutput
 
 
 def shown_while_running(path, data):

@@ -25,7 +25,7 @@ from typing import NoReturn
 
 from mapreduce.reports.traces.sampler import own_threads
 from mapreduce.system.whole_files import read_bytes
-from mapreduce.tasks import task_files
+from mapreduce.tasks.child import task_files
 
 __all__ = ["CopyEnded", "can_be_copied", "end_as", "flush_streams", "run_in_copy"]
 

@@ -1,16 +1,17 @@
 """A pool of child processes that run user code.
 
-The embedded engine and peers give it *orders* (`mapreduce.tasks.orders`), and get the children's reports.
+The embedded engine and peers give it *orders* (`mapreduce.tasks.common.orders`), and get the children's
+reports.
 
 One thread runs one `selectors` loop over the children's sockets and what they print
-(`mapreduce.tasks.child_process`).
+(`mapreduce.tasks.parent.child_process`).
 
 A child works its orders off in turn, so of the orders it has not answered the oldest is the one it runs: if
 it dies, that attempt failed, and the others were never begun.
 
-An order belongs to a `Load` (`mapreduce.tasks.loads`), the job and the step that a child must hold to run
-it.  A child is sent a load when its next order has another one than its last.  One pool can serve many jobs,
-but its user must give each job children of its own.  A child whose task ran out of memory is ended.
+An order belongs to a `Load` (`mapreduce.tasks.parent.loads`), the job and the step that a child must hold to
+run it.  A child is sent a load when its next order has another one than its last.  One pool can serve many
+jobs, but its user must give each job children of its own.  A child whose task ran out of memory is ended.
 
 A child that is no longer needed is killed, unless its orders have given it time to exit.  It then *leaves*:
 it stays among the children without taking orders, and its end is a `ChildDied` without an order.
@@ -43,11 +44,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from mapreduce.fragments import FailedCall
 from mapreduce.packing.user_code.code import Code
 from mapreduce.system.machine import raise_descriptor_limit
-from mapreduce.tasks.child_output import Logged, Printed
-from mapreduce.tasks.child_process import Child, how_it_ended
-from mapreduce.tasks.loads import Load, MaskedCode, packed_code
-from mapreduce.tasks.masking import masked
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     Answer,
     AnyOrder,
     BlockQuestion,
@@ -64,12 +61,16 @@ from mapreduce.tasks.orders import (
     is_out_of_memory,
     unpack_report,
 )
+from mapreduce.tasks.parent.child_output import Logged, Printed
+from mapreduce.tasks.parent.child_process import Child, how_it_ended
+from mapreduce.tasks.parent.loads import Load, MaskedCode, packed_code
+from mapreduce.tasks.parent.masking import masked
 from mapreduce.tasks.starting import ARROW_MODULES
 from mapreduce.tasks.starting.interpreter import early_or_new
 from mapreduce.tasks.temporary.leftovers import Sweeper
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.reservations import Reservations
+    from mapreduce.tasks.parent.reservations import Reservations
     from mapreduce.tasks.starting.forking import LocalTemplate
 
 __all__ = ["ChildDied", "ChildPool", "Event"]
@@ -318,7 +319,7 @@ class ChildPool:
                 ready[key.fd] = key.data
         touched = {id(child): child for child in ready.values()}
         for child in touched.values():
-            # In this order, output is counted as the right task's: see `mapreduce.tasks.output_drain`.
+            # In this order, output is counted as the right task's: see `mapreduce.tasks.child.output_drain`.
             if child.closed_at is None and child.throttled_at is None:
                 yield from self._read_reports(child)
             if child.output.fd in ready:

@@ -14,9 +14,9 @@ from typing import Any, TypeVar
 from mapreduce.reports.traces.live import unpack_live
 from mapreduce.system.masks import Mask
 from mapreduce.system.plain_text import coloured_lines, plain_lines
-from mapreduce.tasks.child_output import Logged, Printed
+from mapreduce.tasks.common.orders import CallReport, TaskDone, TaskError, TaskProgress
 from mapreduce.tasks.noticing.notices import URGENT, WARNING
-from mapreduce.tasks.orders import CallReport, TaskDone, TaskError, TaskProgress
+from mapreduce.tasks.parent.child_output import Logged, Printed
 
 __all__ = ["masked"]
 
@@ -26,7 +26,7 @@ _TEXTS_OF = {"InputNotHere": ("message",)}
 
 
 def masked(event: _T, mask: Mask) -> _T:
-    """Return an event of `mapreduce.tasks.child_pool` without secrets. Fields of a wrong type stay."""
+    """Return an event of `mapreduce.tasks.parent.child_pool` without secrets. Fields of a wrong type stay."""
     if isinstance(event, Printed):
         return Printed(mask.text(event.text))  # type: ignore[return-value]
     if isinstance(event, Logged):

@@ -21,12 +21,12 @@ from mapreduce import Job, identity, task
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.plan import Split
-from mapreduce.tasks import child_output
-from mapreduce.tasks.child_output import SHOWN_OUTPUT_BYTES, Printed
-from mapreduce.tasks.child_pool import ChildDied, ChildPool, Event
-from mapreduce.tasks.child_process import MAX_WINDOW, Child, how_it_ended
-from mapreduce.tasks.loads import Load, packed_code
-from mapreduce.tasks.orders import CheckOrder, MapOrder, StepSetup, TaskDone, TaskError, TaskProgress
+from mapreduce.tasks.common.orders import CheckOrder, MapOrder, StepSetup, TaskDone, TaskError, TaskProgress
+from mapreduce.tasks.parent import child_output
+from mapreduce.tasks.parent.child_output import SHOWN_OUTPUT_BYTES, Printed
+from mapreduce.tasks.parent.child_pool import ChildDied, ChildPool, Event
+from mapreduce.tasks.parent.child_process import MAX_WINDOW, Child, how_it_ended
+from mapreduce.tasks.parent.loads import Load, packed_code
 from tests.descriptors import open_descriptors
 from tests.mapreduce.conftest import Place, ones
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from mapreduce.packing.user_code.code import Code
 from mapreduce.planned import PlannedJob
-from mapreduce.tasks.child_pool import ChildPool
-from mapreduce.tasks.loads import packed_code
-from mapreduce.tasks.orders import StepSetup, TaskDone
+from mapreduce.tasks.common.orders import StepSetup, TaskDone
+from mapreduce.tasks.parent.child_pool import ChildPool
+from mapreduce.tasks.parent.loads import packed_code
 
 __all__ = ["WarmChildPool"]
 

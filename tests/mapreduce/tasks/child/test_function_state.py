@@ -9,7 +9,7 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.planned import PlannedStep
-from mapreduce.tasks.function_state import may_have_state
+from mapreduce.tasks.child.function_state import may_have_state
 
 seen = set()
 NAMES = {"a": "b"}

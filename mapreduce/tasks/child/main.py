@@ -4,7 +4,7 @@ Everything here touches the process itself: descriptors, limits, signals, standa
 
 A child serves one job, so nothing that a job does to its process reaches another. It also stops after a task
 that ran out of memory, because the task's globals may keep that memory. It does not go on with
-state that discarded rows have left (`mapreduce.tasks.passed_rows`).
+state that discarded rows have left (`mapreduce.tasks.child.passed_rows`).
 
 A child lives in its own session; the parent ends the whole process group, so nothing that user code started
 stays behind.
@@ -48,14 +48,16 @@ from mapreduce.system.failpoints import before_reporting, failpoint, on_hearing,
 from mapreduce.system.machine import raise_descriptor_limit
 from mapreduce.tasks.attempts.call_batch import end_calls, end_task_of_calls, run_batch
 from mapreduce.tasks.attempts.task_errors import no_debugger
-from mapreduce.tasks.beginning_anew import ContinuedStream, begin_anew
-from mapreduce.tasks.child_state import ChildState
-from mapreduce.tasks.exit_work import has_exit_work
-from mapreduce.tasks.fresh_globals import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
-from mapreduce.tasks.killing import adopt_orphans
-from mapreduce.tasks.noticing import surroundings
-from mapreduce.tasks.order_stream import OrderStream, as_sent
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.child.beginning_anew import ContinuedStream, begin_anew
+from mapreduce.tasks.child.child_state import ChildState
+from mapreduce.tasks.child.exit_work import has_exit_work
+from mapreduce.tasks.child.fresh_globals import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
+from mapreduce.tasks.child.order_stream import OrderStream, as_sent
+from mapreduce.tasks.child.output_drain import OutputDrain
+from mapreduce.tasks.child.passed_rows import PassedRows, restart_after, with_warning
+from mapreduce.tasks.child.shared_folder import install_folder, stay_in_folder
+from mapreduce.tasks.common.killing import adopt_orphans
+from mapreduce.tasks.common.orders import (
     AnyOrder,
     CallOrder,
     CallReport,
@@ -74,9 +76,7 @@ from mapreduce.tasks.orders import (
     task_kind,
     unpack_report,
 )
-from mapreduce.tasks.output_drain import OutputDrain
-from mapreduce.tasks.passed_rows import PassedRows, restart_after, with_warning
-from mapreduce.tasks.shared_folder import install_folder, stay_in_folder
+from mapreduce.tasks.noticing import surroundings
 from mapreduce.tasks.starting import (
     BE_LOCAL_TEMPLATE,
     CALL_MODULES,
@@ -258,11 +258,11 @@ class _Child:
         if isinstance(self._job, JobError):
             self._tell(_load_error(self._job, order))
             return
-        from mapreduce.tasks.in_place_checks import refusal_of_job
+        from mapreduce.tasks.child.in_place_checks import refusal_of_job
 
         answer = refusal_of_job(order) or TaskDone(task=order.task, attempt=order.attempt)
         if isinstance(answer, TaskDone) and order.staging is not None:
-            from mapreduce.tasks.staged_parts import why_cannot_stage
+            from mapreduce.tasks.child.staged_parts import why_cannot_stage
 
             answer.notices = [why_cannot_stage(order.staging)]
         self._tell(answer)
@@ -387,7 +387,7 @@ class _Child:
         assert setup is not None, "an order belongs to a step"
 
         if not isinstance(order, ReduceOrder) and order.in_place is not None and order.in_place.are_own:
-            from mapreduce.tasks.in_place_checks import with_rotated_files
+            from mapreduce.tasks.child.in_place_checks import with_rotated_files
 
             order = with_rotated_files(order)
         if refusal := _refusal(order):
@@ -414,7 +414,7 @@ class _Child:
             failpoint("attempt.done")
             report = _refusal(order) or report  # a file may have changed while it was read
             if setup.staging is not None:
-                from mapreduce.tasks.staged_parts import with_staged_part
+                from mapreduce.tasks.child.staged_parts import with_staged_part
 
                 report = with_staged_part(report, setup.staging, setup.head_bytes, self._tell)
             return report
@@ -505,7 +505,7 @@ def _refusal(order: Order) -> bytes:
     """Return a packed error if a task's files are not the submitter's, else nothing."""
     if isinstance(order, ReduceOrder) or order.in_place is None:
         return b""
-    from mapreduce.tasks.in_place_checks import refusal_of_task
+    from mapreduce.tasks.child.in_place_checks import refusal_of_task
 
     error = refusal_of_task(order, order.in_place)
     return pack_report(error) if error else b""

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.child_process import Child
+from mapreduce.tasks.parent.child_process import Child
 
 TASK = """
 import subprocess, sys

@@ -18,14 +18,14 @@ from typing import Any
 from mapreduce.packing.user_code.code import JOB_MODULE, MAIN, Code, carried_module, job_module_name, unpack
 from mapreduce.packing.user_code.made_modules import spec_without_file
 from mapreduce.system.whole_files import read_bytes, write_bytes
-from mapreduce.tasks.shared_folder import adopt_script, install_folder
+from mapreduce.tasks.child.shared_folder import adopt_script, install_folder
 
 __all__ = ["Descendants", "load_job"]
 
 # The module that new interpreters run before anything else, if ours has a main module that came by value.
 MAIN_MODULE = "__ringreduce_main__"
 _SOURCE = """\
-from mapreduce.tasks.descendants import load_job
+from mapreduce.tasks.child.descendants import load_job
 load_job({directory!r}, {fields!r}, globals())
 """
 _JOB = "job"

@@ -22,8 +22,8 @@ from mapreduce.planned import PlannedJob
 from mapreduce.system.difference_rule import Difference, report_prevented
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.child.shared_folder import adopt_script, current_folder
 from mapreduce.tasks.noticing import hooks
-from mapreduce.tasks.shared_folder import adopt_script, current_folder
 
 __all__ = ["load", "load_as_the_script"]
 

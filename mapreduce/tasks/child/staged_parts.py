@@ -19,7 +19,7 @@ from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, receip
 from mapreduce.records.outputs.task_folders import is_open
 from mapreduce.records.outputs.url_outputs import UrlStorage
 from mapreduce.system.whole_files import discard
-from mapreduce.tasks.orders import TaskDone, TaskProgress, TaskStaging, pack_report, unpack_report
+from mapreduce.tasks.common.orders import TaskDone, TaskProgress, TaskStaging, pack_report, unpack_report
 
 __all__ = ["why_cannot_stage", "with_staged_part"]
 

@@ -11,10 +11,10 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.fragments import Fragment, TapeExtent
-from mapreduce.tasks.child_pool import ChildDied
-from mapreduce.tasks.orders import ReduceOrder, SampleOrder, TaskDone, TaskError
-from mapreduce.tasks.passed_rows import PassedRows, restart_after
-from tests.mapreduce.tasks.test_executor import Pool
+from mapreduce.tasks.child.passed_rows import PassedRows, restart_after
+from mapreduce.tasks.common.orders import ReduceOrder, SampleOrder, TaskDone, TaskError
+from mapreduce.tasks.parent.child_pool import ChildDied
+from tests.mapreduce.tasks.parent.test_executor import Pool
 
 pytestmark = pytest.mark.usefixtures("without_sampling")
 WHOLE = TaskDone(task=0, attempt=1)
@@ -421,11 +421,11 @@ def test_an_inline_sample_leaves_no_state(rows):
     is_new = dropping_repeats("")
     job = rr.Job(lambda row: [(row, 1)] * bool(is_new(row)), rr.identity, partitioner=rr.TotalOrder())
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("mapreduce.tasks.inline.can_be_copied", lambda: True)  # pytest has threads
+        patch.setattr("mapreduce.tasks.parent.inline.can_be_copied", lambda: True)  # pytest has threads
         assert len(list(job.run(rows, partitions=2, inline=True))) == 5
 
 
 def test_an_inline_sample_warns_if_its_process_cannot_be_copied(rows, monkeypatch, capfd):
-    monkeypatch.setattr("mapreduce.tasks.inline.can_be_copied", lambda: False)
+    monkeypatch.setattr("mapreduce.tasks.parent.inline.can_be_copied", lambda: False)
     rr.Job(counting(), rr.identity, partitioner=rr.TotalOrder()).run(rows, partitions=2, inline=True)
     assert "passes some rows twice" in capfd.readouterr().err

@@ -1,13 +1,13 @@
 """One child process as its parent holds it: how it starts, what guards it, how it ends.
 
 For each child there are a socket (orders out, reports in), a pipe with whatever it prints
-(`mapreduce.tasks.child_output`), and a guard: a shell that waits at a pipe whose other end only we hold.
-However we end, the guard then kills the child's process group.  A thread of the child could not, while user
-code keeps the interpreter lock; a death signal would reach the child alone, and not what it started.
+(`mapreduce.tasks.parent.child_output`), and a guard: a shell that waits at a pipe whose other end only we
+hold. However we end, the guard then kills the child's process group.  A thread of the child could not, while
+user code keeps the interpreter lock; a death signal would reach the child alone, and not what it started.
 
 A child leads a session of its own, so what it starts can be ended with it.  Its own side is
-`mapreduce.tasks.child`; who gets which order, and when a child must end, is `mapreduce.tasks.child_pool`'s
-affair.
+`mapreduce.tasks.child.main`; who gets which order, and when a child must end, is
+`mapreduce.tasks.parent.child_pool`'s affair.
 
 Shell: starts and ends child processes.
 """
@@ -30,11 +30,11 @@ from typing import NamedTuple, Protocol
 
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.secret_settings import without_secrets
-from mapreduce.tasks import killing
-from mapreduce.tasks.call_marks import Marked, mark_path, read_mark
-from mapreduce.tasks.child_output import ChildOutput
-from mapreduce.tasks.loads import Load
-from mapreduce.tasks.orders import STACK_SIGNAL, AnyOrder, crash_path, discarded_path
+from mapreduce.tasks.common import killing
+from mapreduce.tasks.common.call_marks import Marked, mark_path, read_mark
+from mapreduce.tasks.common.orders import STACK_SIGNAL, AnyOrder, crash_path, discarded_path
+from mapreduce.tasks.parent.child_output import ChildOutput
+from mapreduce.tasks.parent.loads import Load
 from mapreduce.tasks.starting.interpreter import PACKAGE_ROOT, Started, early_or_new
 from mapreduce.tasks.temporary import leftovers
 
@@ -63,7 +63,7 @@ class _Process(Protocol):
 
 
 class Reservation(NamedTuple):
-    """What a child holds for the map tasks of one step; see `mapreduce.tasks.reservations`."""
+    """What a child holds for the map tasks of one step; see `mapreduce.tasks.parent.reservations`."""
 
     step: str
     amounts: Mapping[str, int]

@@ -41,8 +41,7 @@ from collections.abc import Iterable
 from mapreduce.fragments import Restart
 from mapreduce.planned import PlannedJob
 from mapreduce.system.optional_files import bytes_in
-from mapreduce.tasks.noticing.notices import URGENT, Notice
-from mapreduce.tasks.orders import (
+from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
     StepSetup,
@@ -53,6 +52,7 @@ from mapreduce.tasks.orders import (
     task_kind,
     unpack_report,
 )
+from mapreduce.tasks.noticing.notices import URGENT, Notice
 
 __all__ = ["PassedRows", "restart_after", "with_warning"]
 
@@ -70,7 +70,7 @@ class PassedRows:
 
     def may_have_state(self, step: str, kind: str) -> bool:
         """See `function_state`. It reads the code, so a calm job does not ask."""
-        from mapreduce.tasks.function_state import may_have_state
+        from mapreduce.tasks.child.function_state import may_have_state
 
         if (step, kind) not in self._verdicts:
             self._verdicts[step, kind] = may_have_state(self._job.steps[step], kind)

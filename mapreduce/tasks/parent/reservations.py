@@ -28,10 +28,10 @@ from typing import TYPE_CHECKING
 
 from mapreduce.needs import CPU, GPU, MEMORY, Amounts, device_variables, slots_taken
 from mapreduce.system.resources import Resources
-from mapreduce.tasks.child_process import Child, Reservation
+from mapreduce.tasks.parent.child_process import Child, Reservation
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.child_pool import ChildPool
+    from mapreduce.tasks.parent.child_pool import ChildPool
 
 __all__ = ["Reservations"]
 

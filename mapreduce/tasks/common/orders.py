@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class TaskStaging(NamedTuple):
-    """Where a child uploads its parts; see `mapreduce.tasks.staged_parts`.
+    """Where a child uploads its parts; see `mapreduce.tasks.child.staged_parts`.
 
     Attributes:
         failure_mark: This machine's children tell each other through this file that an upload has failed.
@@ -384,7 +384,7 @@ class TaskProgress:
         live, stacks: They are packed; see `mapreduce.reports.traces.live` and
             `mapreduce.reports.traces.stack_times`.
         has_exit_work: It is set after a batch of calls, and only if it has changed; see
-            `mapreduce.tasks.exit_work`.
+            `mapreduce.tasks.child.exit_work`.
         is_uploading: Only the upload is left to do, so the task's time limit no longer applies.
         offers_rest: The attempt is slow, and would leave its remaining rows to idle slots.
     """

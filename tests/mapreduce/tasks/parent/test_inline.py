@@ -18,7 +18,7 @@ from mapreduce.engines.local import inline_turns
 from mapreduce.errors import Interrupted, TaskFailed
 from tests.mapreduce.conftest import TEXT, Place
 
-ROOT = Path(__file__).parents[3]
+ROOT = Path(__file__).parents[4]
 PROMPT = b"(Pdb) "
 
 STOPS = """

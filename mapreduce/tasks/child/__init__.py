@@ -1,0 +1,1 @@
+"""What a child process runs around the user's code. Begin with `main`."""

@@ -1,0 +1,1 @@
+"""What a parent and its children both use. Begin with `orders`."""
