@@ -20,11 +20,9 @@ from typing import ClassVar, Self
 class Cause(StrEnum):
     """Why something has failed or is refused, where code depends on more than the kind of error.
 
-    The values are stored and sent, so they never change. One of a later release is read as `OTHER`.
+    The values are stored and sent, so they never change. An unknown or empty one is read as `OTHER`.
     """
 
-    UNSTATED = ""
-    """The record has no code."""
     OTHER = "other"
     NO_ROOM = "no_room"
     """A peer could not store an attempt's input, or what the attempt wrote; or its cache's disk fails."""

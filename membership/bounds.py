@@ -1,8 +1,7 @@
 """Field types for messages, with their size limits.
 
 Incoming data is untrusted. Each field declares its maximum size, and the codec rejects anything larger before
-building an object. A limit may grow but never shrink: older peers and their disks may hold any value it
-allowed.
+building an object. A limit may grow but never shrink: stored data may hold any value it allowed.
 
 A peer writes ids and addresses into log lines and tables, so they hold no spaces and no control characters.
 Patterns end with ``\\Z``, as ``$`` would let a trailing newline pass.

@@ -42,9 +42,7 @@ def pytest_collection():
 @pytest.hookimpl(tryfirst=True)  # before `-m` selects
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
     """In a run of the whole suite, count the longer tests as slow. A run of some paths keeps them."""
-    listed = Path(__file__).with_name(
-        "longer_tests.txt"
-    )  # the suites of earlier releases get only this module
+    listed = Path(__file__).with_name("longer_tests.txt")
     if config.args_source is config.ArgsSource.TESTPATHS and listed.exists():
         from tests import longer_tests
 

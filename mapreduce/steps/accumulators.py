@@ -1,7 +1,7 @@
 """The state of one aggregate for each group, to which rows are added as they arrive.
 
 Groups are numbered from 0, and their number may grow with each call. Nothing is rounded, so the state does
-not depend on how the rows were cut. `columns` returns it as it is shuffled, which releases share.
+not depend on how the rows were cut. `columns` returns it as it is shuffled.
 """
 
 from __future__ import annotations

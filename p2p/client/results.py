@@ -150,19 +150,6 @@ class SwarmResult(Result):
         )
         self._note_delivery()
 
-    def fetch_parts(self, directory: str) -> list[str]:
-        """Copy the parts that are not empty, as they are stored, into a directory; return their paths."""
-        from mapreduce.records.outputs.part_writing import writing
-
-        paths = []
-        for row in self._rows():
-            if not (row.attempt and row.size_bytes):
-                continue
-            paths.append(os.path.join(directory, f"part-{row.part:05d}"))
-            with writing(paths[-1]), open(paths[-1], "wb") as file:
-                self._fetch(row, file)
-        return paths
-
     def write_to(self, stream: BinaryIO) -> None:
         """Write all parts to a binary stream in order, as `submit` does without `-o`.
 

@@ -5,7 +5,7 @@ Theory
 Surplus blocks are dropped one by one, and a damaged one is replaced by a plain segment. Neither frees a byte
 of its anchor. So once the part's result is gone, and more than `1 / WASTE_SHARE` of the anchor is unused, its
 remaining blocks are copied into plain segments. The anchor goes with the last of them. This takes no message,
-so peers of all releases keep one rule for drops (`p2p.files.replication`).
+so peers keep one rule for drops (`p2p.files.replication`).
 
 A trim begins once the anchor has kept its blocks for `QUIET_S`, since more of them may be about to go. It
 waits while the store has no room for them.

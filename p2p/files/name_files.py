@@ -43,8 +43,6 @@ __all__ = ["NameFiles"]
 ENDING: Final = ".name"
 SET_ASIDE: Final = ".suspect"
 ENTRY_FORMAT: Final = 2
-PLAIN_FORMAT: Final = 1
-"""Of all entries but those of outputs, whose blocks an earlier release would drop as unnamed."""
 MAX_ENTRY_BYTES: Final = 64 << 20
 _ENTRIES = Stored(Entry, "a name's entry", ENTRY_FORMAT, MAX_ENTRY_BYTES)
 
@@ -147,7 +145,7 @@ class NameFiles:
         paths = {entry.name: self._path(entry.name) for entry in entries}
 
         def write(entry: Entry) -> None:
-            packed = _ENTRIES.pack(entry, PLAIN_FORMAT if entry.output is None else ENTRY_FORMAT)
+            packed = _ENTRIES.pack(entry)
             with open(f"{paths[entry.name]}.tmp", "wb") as file:
                 file.write(digest_of(packed) + packed)
                 file.flush()

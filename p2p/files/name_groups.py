@@ -29,7 +29,7 @@ from p2p.messages.stored import Stored
 __all__ = ["DIGEST_BYTES", "NameGroups", "digest_of", "group_number", "unpack_group"]
 
 DIGEST_BYTES: Final = 16
-GROUP_FORMAT: Final = 3  # above those of single entries, so earlier releases keep the file and all blocks
+GROUP_FORMAT: Final = 3  # above those of single entries
 GROUP_ENTRIES: Final = 256
 _FILE_NAME = re.compile(r"group-([1-9][0-9]*)\.name")
 

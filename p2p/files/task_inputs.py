@@ -186,7 +186,7 @@ class RingInputs(JobPart):
             text = f"{name}: block {index} of {count} is on no running peer"
             if is_blob(path.file):
                 text += ": its upload was interrupted, or its holders are lost; run the job again"
-        failure = Failure(kind=kind, message=text, node=self._context.me, stated_cause=cause)
+        failure = Failure(kind=kind, message=text, node=self._context.me, cause=cause)
         if waiting.read is None:
             self._failed(job, attempt, failure, now)
         else:
@@ -259,7 +259,7 @@ class RingInputs(JobPart):
         text = f"the job's side files cannot be written: {problem}"
         cause = Cause.NO_ROOM if problem == NO_ROOM else Cause.OTHER
         failure = Failure(
-            kind=FailureKind.ENVIRONMENT_FAILED, message=text, node=self._context.me, stated_cause=cause
+            kind=FailureKind.ENVIRONMENT_FAILED, message=text, node=self._context.me, cause=cause
         )
         self._failed(task.setup.job, task.attempt, failure, now)
 

@@ -19,7 +19,7 @@ __all__ = ["MAX_SPEC_BYTES", "are_alike", "pack_spec", "spec_digest", "unpack_sp
 
 MAX_SPEC_BYTES = 128 << 20
 SPEC_FORMAT = 16
-"""Grows with `membership.features.LEVEL`, so that an older peer cannot read, lead or run a newer job."""
+"""Grows with `membership.features.LEVEL`, so that no release misreads a later one's spec."""
 
 _SPECS = Stored(JobSpec, "a job's spec", SPEC_FORMAT, MAX_SPEC_BYTES)
 
@@ -73,7 +73,7 @@ def _without_locations(spec: JobSpec) -> JobSpec:
     code = replace(spec.code, root="", environment=replace(spec.code.environment, places=()))
     # A script that retries may have other arguments, such as the job's id. The digest covers them too.
     code = replace(code, job=without_setup(code.job), digest="")
-    # Samples follow from the splits, in a way that differs between releases.
+    # Samples follow from the splits.
     steps = tuple([replace(step, samples=(), spreads_sample=False) for step in spec.plan.steps])
     return replace(spec, code=code, secrets=b"", plan=replace(spec.plan, steps=steps)).with_splits(
         of,

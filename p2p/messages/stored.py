@@ -64,13 +64,13 @@ class Stored(Generic[StructT]):
     def _decoder(self) -> msgspec.msgpack.Decoder[StructT]:
         return msgspec.msgpack.Decoder(self.kind)
 
-    def pack(self, value: StructT, format: int | None = None) -> bytes:
-        """Encode a value; with an earlier `format` if releases that know only that one may read it.
+    def pack(self, value: StructT) -> bytes:
+        """Encode a value.
 
         Raises:
             MalformedFrame: it holds what msgpack cannot carry.
         """
-        head = bytes((MARK, format or self.newest))
+        head = bytes((MARK, self.newest))
         try:
             try:
                 return head + msgspec.msgpack.encode(value)

@@ -41,9 +41,6 @@ names on one peer share a file, so no damage hits two copies of a block.
 *Space.* The index counts a file once, and until its last name goes (`SegmentIndex.share`). A removed block
 frees nothing while its anchor has others, until `p2p.files.anchor_trimming` copies those out.
 
-*Earlier releases* skip the folder, since its name is no id, or keep all of it for the names that they do not
-understand. In the file's own folder, they would delete the links.
-
 This module reads folders and makes links.
 """
 

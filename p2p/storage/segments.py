@@ -18,12 +18,12 @@ The header also lists what the segment *covers*: attempts and their partitions (
 means whole outputs). An attempt without pairs for a covered partition has no entry, and the holder knows that
 the partition is empty.
 
-A map task that has spilled to disk has several runs for a partition, each with an entry. Releases before 0.4
-would read only the first, so such a header begins with `_SEVERAL_RUNS`, which they refuse.
+A map task that has spilled to disk has several runs for a partition, each with an entry. Such a header
+begins with `_SEVERAL_RUNS`.
 
 A header that begins with `_DIGESTED` has a digest for each entry instead of one for the body. Any selection
-of such entries makes a new segment without being read (`p2p.storage.body_checks`). Release 0.9 refuses this
-header, so a single part or block, which may be copied to any peer, never gets it.
+of such entries makes a new segment without being read (`p2p.storage.body_checks`). A single part or
+block never gets this header.
 
 Headers are untrusted and are validated before use (`parse_header`). A written segment changes only by losing
 runs (`p2p.storage.freed_runs`). A copy is built from its *sources* (`describing`, `read_ranges`).

@@ -260,7 +260,7 @@ class ChildEvents:
             node=self._me,
             left_out=bounded(error.left_out),
             measures=error.measures[:MAX_MEASURES_BYTES],
-            stated_cause=Cause(error.cause),
+            cause=Cause(error.cause),
         )
 
     def check_on(self) -> None:

@@ -15,8 +15,8 @@ link.  This is the sending end; the other is `p2p.transfers.inbound`.
 
 A message has three parts: a head, the segment's header (only at offset 0) and an optional chunk. The head is
 msgpack: sender, session, transfer number, offset in the body and optional file ranges. A sixth item, true,
-marks a compressed chunk. An eighth, true, asks for a sync before `Stored`; release 0.12.0 ignores it. The
-window, the size of chunks and their compression follow the link's speed (`p2p.transfers.pace`).
+marks a compressed chunk. An eighth, true, asks for a sync before `Stored`. The window, the size of
+chunks and their compression follow the link's speed (`p2p.transfers.pace`).
 
 *On one machine* the first message *offers* the body's file ranges instead of the first chunk, and the
 receiver reads them directly (`p2p.transfers.short_circuit`). If it cannot, it replies `NotReadable` and the

@@ -45,9 +45,9 @@ from tools.benchmarks.sides import ENVIRONMENT, Embedded, OurSwarm
 
 # Its commands would get only its root, and import `ringreduce` from the installed checkout.
 ENVIRONMENT["PYTHONPATH"] = os.environ["PYTHONPATH"]
-job, options, newer_fields, inputs, out, swarm = json.loads(sys.argv[1])
-side = OurSwarm(swarm[0], swarm[1], Path(swarm[2]), **swarm[3]) if swarm else Embedded()
-question = Question(title="", kind="", asked="", job=job, options=tuple(options), **newer_fields)
+job, options, on_columns, inputs, out, swarm = json.loads(sys.argv[1])
+side = OurSwarm(swarm[0], swarm[1], Path(swarm[2]), is_apart=swarm[3]) if swarm else Embedded()
+question = Question(title="", kind="", asked="", job=job, options=tuple(options), on_columns=on_columns)
 run = side.answer(question, list(map(Path, inputs)), Path(out))
 Path(out, "_run.json").write_text(json.dumps(dataclasses.asdict(run)))
 """
@@ -139,11 +139,11 @@ class InCheckout:
         side, root = self.side, self.checkout.root
         swarm = None
         if isinstance(side, OurSwarm):
-            apart = {"is_apart": True} if side.is_apart else {}  # early releases lack the field
-            swarm = (side.peers, side.replicas, side.directory, apart)
+            swarm = (side.peers, side.replicas, side.directory, side.is_apart)
         job = REPOSITORY / question.job if "/" in question.job else question.job
-        newer_fields = {"on_columns": True} if question.on_columns else {}  # release 0.1.0 has no columns
-        asked = json.dumps([job, question.options, newer_fields, list(inputs), out, swarm], default=str)
+        asked = json.dumps(
+            [job, question.options, question.on_columns, list(inputs), out, swarm], default=str
+        )
         command = [self.checkout.python, "-c", _ANSWER, asked]
         measure(command, environment=self.checkout.environment, directory=root, is_watched=False)
         return Run(**json.loads((out / "_run.json").read_text()))

@@ -74,5 +74,5 @@ INTERNAL = {
     "mention_idle_ring with_initializer flowing guard_threads",
     "SubmitOptions": "kept code",
     "Swarm": "run_job plan_reuse as_engine client",
-    "SwarmResult": "deliver fetch_parts",
+    "SwarmResult": "deliver",
 }

@@ -68,7 +68,7 @@ def blame_disk(failure: Failure) -> Failure:
     text = f"{failure.message}\n{failure.details}".lower()
     if not any(words in text for words in _NO_SPACE_TEXTS):
         return failure
-    return replace(failure, message=f"{failure.message}; {NO_ROOM}", stated_cause=Cause.NO_ROOM)
+    return replace(failure, message=f"{failure.message}; {NO_ROOM}", cause=Cause.NO_ROOM)
 
 
 def of_extra_slot(failure: Failure) -> Failure:

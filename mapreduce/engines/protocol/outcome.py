@@ -70,7 +70,7 @@ class Failure(Struct, frozen=True, kw_only=True, array_like=True):
         left_out: The attempt had skipped these records before it failed; see
             `mapreduce.engines.protocol.left_out`.
         measures: They go into the job's trace.
-        stated_cause: Readers use `cause` instead.
+        cause: It says why it happened, where that matters beyond its kind.
     """
 
     kind: Text
@@ -80,12 +80,7 @@ class Failure(Struct, frozen=True, kw_only=True, array_like=True):
     node: MaybeNode = NOBODY
     left_out: Many[Text] = ()
     measures: Measures = b""
-    stated_cause: Cause = Cause.UNSTATED
-
-    @property
-    def cause(self) -> Cause:
-        """Why it happened, where that matters beyond its kind."""
-        return Cause.OTHER if self.stated_cause is Cause.UNSTATED else self.stated_cause
+    cause: Cause = Cause.OTHER
 
 
 class LeftOut(Struct, frozen=True, kw_only=True, array_like=True):

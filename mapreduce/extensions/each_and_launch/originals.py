@@ -71,7 +71,7 @@ def target_folders(command: str) -> list[str]:
 
 
 def originals_of_task() -> Originals:
-    """Return those of the running task. A client of release 0.4 sends none."""
+    """Return those of the running task."""
     path = task._side_files.get(SIDE_FILE)
     return Originals() if path is None else _loaded(path)
 

@@ -282,7 +282,7 @@ def _at_first(
         yield from _edits(capture, "new workers import the file")
         return
     if request.workers == 1 and request.initializer is not None:
-        # 0.7 ran it here after an edit. On the ring, a late difference would now cost its answer.
+        # On the ring, a late difference would cost its answer.
         yield from _edits(capture, "its one worker could not copy its state back from the ring")
     for name in inherited_state.changed_since_fork(capture.found, request.marks):
         yield Difference(

@@ -400,8 +400,8 @@ def session(
         keep_results: With True, peers keep each job's result for an hour. With False, they delete it once it
             has arrived. The default is True if `ttl_s` is changed, else `RINGREDUCE_KEEP_RESULTS` (1 or 0),
             else they keep it unless they need the room.
-        optimize: False plans datasets as release 0.10.0 did. That keeps its default number of parts behind
-            large joins, their order, and the last digits of floats that your combiners add.
+        optimize: False turns off the planner's rules that may change a large shuffle's default number of
+            parts, the order of its rows, and the last digits of floats that your combiners add.
         options: Further options of `Job.run`, such as `name`, `memory_bytes`, `params` or `inline`, apply to
             all jobs of the session.
 

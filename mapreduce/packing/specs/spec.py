@@ -122,7 +122,7 @@ class InputSplit(Struct, frozen=True, kw_only=True, array_like=True):
 
     Attributes:
         path: The peer that runs the task opens this. It is a URL, a file of the ring, or an absolute path,
-            with its identity since 0.3.0 (`mapreduce.records.inputs.identities`).
+            with its identity (`mapreduce.records.inputs.identities`).
         name: The user knows the input by this name.
         start: The split begins at this byte. A record belongs to the split in which it starts.
         end: The split ends before this byte. It is -1 for a stream that cannot be entered midway and is read
@@ -241,11 +241,10 @@ class StepPlan(Struct, frozen=True, kw_only=True, array_like=True):
             part; see `mapreduce.slices.KeyRanges`.
         tasks_of_parts: If the map tasks are slices, it says how many of their files, in order, make each part
             of the result; see `mapreduce.slices.Layout`.
-        spreads_sample: See `mapreduce.packing.specs.step_samples`. It is false in all jobs of 0.9.0 or
-            earlier.
+        spreads_sample: See `mapreduce.packing.specs.step_samples`.
         pieces_per_task: See `mapreduce.plan.small_pieces_joined`.
         map_concurrency, reduce_concurrency: See `mapreduce.concurrency`; 0 means no limit.
-        width: See `mapreduce.plan.default_partitions`. It is 0 in all jobs of 0.12.0 or earlier.
+        width: See `mapreduce.plan.default_partitions`.
         has_fallback, may_merge: See `Step`.
     """
 
@@ -391,8 +390,8 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
             `p2p.extensions.shares.peer`.
         share_generation: The shared folder must have reached this generation before a task begins.
         reads_blobs: Some inputs or side files are blobs, which may arrive after the job.
-        level: The client's code has this feature level; see `membership.features`. It is 0 for a client of
-            0.5 or earlier.
+        level: The client's code has this feature level; see `membership.features`. It is 0 in the stored
+            specs of 0.5 or earlier.
         unfit: These peers could not load the job at its submission. Each is listed with its error.
         may_yield: Once a client has fetched the result, peers may drop it when they need the room.
         task_folder: It is None unless tasks upload the parts of the result.

@@ -1,8 +1,8 @@
 """Locks that tell other jobs, also on other machines, that a directory is in use.
 
 NFS sends the locks of files to its server, but keeps those of directories on one machine. So a lock has two
-halves: the directory itself, which is all that earlier releases look at, and an empty file beside it. That
-cannot be inside, since the directory may become an output.
+halves: the directory itself, and an empty file beside it. That cannot be inside, since the directory may
+become an output.
 
 Why it is safe
 --------------

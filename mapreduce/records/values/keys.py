@@ -124,11 +124,6 @@ class KeyStandIn(NamedTuple):
     order: Any
 
 
-# Samples of keys are stored, and read by peers of other releases. They name this class `Place`.
-Place = KeyStandIn
-KeyStandIn.__name__ = KeyStandIn.__qualname__ = "Place"
-
-
 def place_if_special(key: Any) -> Any:
     """Return a key that can be sorted anywhere."""
     return key if is_plain(key) else KeyStandIn(order_key(key))

@@ -86,10 +86,7 @@ class _Shared:
     """
 
     def __init__(self, folders: Folders, cached: Cached) -> None:
-        accepts_all = cached.ignore_edits is True and not cached.accepted
-        self.store = Store(
-            folders, cached.version, cached.ingredients, accepts_all, cached.accepted, cached.began_ns
-        )
+        self.store = Store(folders, cached.version, cached.ingredients, cached.accepted, cached.began_ns)
         self.columns = Columns()  # of the rows that were computed here
         self.notes = list(cached.notes)  # they wait for the next result
         self.has_looked_up = self.has_called = False

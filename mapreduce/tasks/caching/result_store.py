@@ -114,7 +114,6 @@ class Store:
 
     Args:
         ingredients: The digests of what the version consists of, by name.
-        ignore_edits: The results of all other versions count too, after those of `accepted`.
         accepted, began_ns: See `Cached`.
     """
 
@@ -123,7 +122,6 @@ class Store:
         folders: Folders,
         version: bytes,
         ingredients: Mapping[str, str] | Sequence[tuple[str, str]],
-        ignore_edits: bool,
         accepted: Sequence[bytes] = (),
         began_ns: int = 0,
     ) -> None:
@@ -133,7 +131,6 @@ class Store:
         # Each accepted version has a rank, and 0 is the best.
         self._ranks = {one: rank for rank, one in enumerate(accepted or [version])}
         self._began_ns = began_ns
-        self._ignore_edits = ignore_edits
         # This file exists while the ring takes no more.
         self._full_path = os.path.join(folders.logs, CACHE_FULL_FILE)
         self._writers = os.cpu_count() or 1  # So many processes may add a result at once.
@@ -191,10 +188,7 @@ class Store:
             return found
         if not found and (self._has_met_damage or self._logs.has_met_damage):
             warn("some results in a cache are damaged; their rows are computed again")
-        last = len(self._ranks)
-        return sorted(
-            set(found), key=lambda one: (-self._ranks.get(one.version, last), one[2:4]), reverse=True
-        )
+        return sorted(set(found), key=lambda one: (-self._ranks[one.version], one[2:4]), reverse=True)
 
     def _find(self, keys: Sequence[bytes]) -> list[Entry]:
         self._has_met_damage = False
@@ -217,7 +211,7 @@ class Store:
                 self._has_met_damage = True
             elif entry.result == REPLACED:
                 tombstones.append(entry)
-            elif self._ignore_edits or entry.version in self._ranks:
+            elif entry.version in self._ranks:
                 found.append(entry)
         for tombstone in tombstones:
             found = [
@@ -229,8 +223,8 @@ class Store:
         # Logs come first: the table that replaces one is there before it goes.
         self._logs.follow(files_in(self._folders.logs, LOG))
         paths = {path for folder in set(self._folders) for path in files_in(folder, TABLE)}
-        if not self._ignore_edits:  # or each version would make every lookup slower
-            paths = {path for path in paths if version_in_name(path) in (None, *self._ranks)}
+        # Otherwise each version would make every lookup slower.
+        paths = {path for path in paths if version_in_name(path) in (None, *self._ranks)}
         for path in self._tables.keys() - paths:
             self._tables.pop(path).close()
         for path in paths - self._tables.keys():

@@ -114,7 +114,7 @@ class HeldParts:
             if digest and not has_layout and part.row.size_bytes <= _block_bytes(part):
                 part.nearby = replace(part.nearby, digests=[BlockDigests(digest, digest)])
         if unread := [part for part in whole if not part.nearby.digests]:
-            # Peers of the previous release refuse, and so do all if the key may only observe.
+            # Peers refuse if the key may only observe.
             with suppress(RequestRefused), DeliveryClient(client.keys, client.addresses) as asking:
                 self._describe(asking, unread, style)
         taken += [part for part in whole if part.nearby.digests]

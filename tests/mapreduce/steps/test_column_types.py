@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import pickle
 from datetime import UTC, datetime
 from decimal import Decimal
 from pathlib import Path
@@ -98,12 +97,6 @@ def test_an_undeclared_integer_is_never_rounded(plain: bool) -> None:
             rows(job, lines=lines)
     assert values(steps.max("id", reader=Csv(types={"id": int}), plain=plain), lines=lines) == [(2**60 + 1,)]
     assert values(steps.max("id", reader=Csv(types={"id": float}), plain=plain), lines=lines) == [(2.0**60,)]
-
-
-def test_the_check_for_rounding_does_not_make_earlier_releases_refuse_a_job(plain: bool) -> None:
-    operation = steps.sum("v", reader=Csv(), plain=plain).steps["sum"].operation
-    assert "_undeclared_" not in operation.__reduce_ex__(5)[1][2]
-    assert pickle.loads(pickle.dumps(operation)).undeclared == ("v",)
 
 
 def test_an_empty_key_matches_only_if_it_is_declared_as_text(tmp_path: Path, plain: bool) -> None:

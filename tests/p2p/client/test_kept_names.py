@@ -28,7 +28,7 @@ class Peers:
         self.store = SwarmStore(cast(KeptClient, self), ttl_s=60.0)
 
     def search(self, _question: object) -> None:
-        """Like peers of an earlier release, these cannot search."""
+        """No search is complete, so the client lists the indexes."""
 
     def files(self, _prefix: str) -> list[FileRow]:
         unused: Any = dict.fromkeys(

@@ -104,7 +104,7 @@ class FakeClient:
 
 
 def store_in(folder: Path | str) -> Store:
-    return Store(Folders(None, str(folder)), b"v" * 16, {"f": "digest"}, False)
+    return Store(Folders(None, str(folder)), b"v" * 16, {"f": "digest"})
 
 
 def rows_in(folder: Path | str) -> list[int]:

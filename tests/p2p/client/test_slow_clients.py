@@ -1,4 +1,4 @@
-"""A client moves blocks, parts and specs over slow links, to peers of this release and of 0.2."""
+"""A client moves blocks, parts and specs over slow links."""
 
 from __future__ import annotations
 

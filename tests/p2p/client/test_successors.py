@@ -77,7 +77,7 @@ def test_an_edit_fails_the_job_if_parts_are_in_use(edited: str) -> None:
 def test_a_failed_job_is_resubmitted_only_if_its_cause_is_a_lost_block(
     message: str, cause: Cause, submissions: int
 ) -> None:
-    failure = Failure(kind="EnvironmentFailed", message=message, stated_cause=cause)
+    failure = Failure(kind="EnvironmentFailed", message=message, cause=cause)
     options = with_defaults({"send_imports": False})
     resubmission = Resubmission(options, print)
 

@@ -64,7 +64,7 @@ def test_another_client_reads_and_publishes_a_result(ring: LocalSwarm, bucket: S
     assert result.report()["output_bytes"] == sum(map(len, right.values()))
     assert saved(result, tmp_path / "before") == right
     row = max(handle.client.parts(handle.id), key=lambda row: row.size_bytes)
-    with pytest.raises(ResultGone):  # as a client of 0.8 reads it
+    with pytest.raises(ResultGone):  # no peer holds an uploaded part
         handle.client.read_part(handle.id, row)
 
     bucket.asked.clear()

@@ -39,6 +39,6 @@ def test_a_packed_file_counts_where_a_pack_has_it_or_it_is_loose() -> None:
     holdings = Holdings()
     holdings.set(A, [(pack, 0b111)], is_all=True)
     holdings.set(B, [(pack, 0b101)], is_all=True)
-    holdings.set(C, [(pack, 1), (packed_id(pack, 1), 1)], is_all=True)  # as release 0.9 would report
+    holdings.set(C, [(pack, 1), (packed_id(pack, 1), 1)], is_all=True)
     assert holdings.of(packed_id(pack, 1), 0, {A, B, C}) == [A, C]
     assert holdings.of(pack, 0, {A, B, C}) == [A, B]

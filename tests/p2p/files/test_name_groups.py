@@ -6,7 +6,6 @@ import errno
 
 import pytest
 
-from p2p.errors import NewerFormat
 from p2p.files import name_files, name_groups
 from p2p.files.name_files import NameFiles
 from p2p.messages.entries import Entry
@@ -69,13 +68,6 @@ def test_a_name_is_not_forgotten_while_its_replaced_entry_cannot_be(tmp_path, mo
 def test_a_group_is_not_acknowledged_unless_it_is_synced(tmp_path, monkeypatch, module, call):
     monkeypatch.setattr(module, call, fail)
     assert NameFiles(str(tmp_path)).save_all([entry("x"), entry("y")]).keys() == {"x", "y"}
-
-
-def test_the_reader_of_earlier_releases_takes_a_group_for_a_later_format(tmp_path):
-    NameFiles(str(tmp_path)).save(entry("x"))
-    (path,) = tmp_path.glob("*.name")
-    with pytest.raises(NewerFormat):
-        name_files._ENTRIES.unpack(path.read_bytes()[name_groups.DIGEST_BYTES :])
 
 
 def test_a_group_of_a_later_release_is_kept(tmp_path):

@@ -15,21 +15,16 @@ from p2p.messages.file_upkeep import NameKept
 from p2p.reasons import restart_advice
 
 
-def test_a_stored_failure_without_a_cause_is_taken_for_any_other() -> None:
-    stored = msgpack.encode(["EnvironmentFailed", NO_ROOM])
+@pytest.mark.parametrize("rest", [[], ["", "", "", [], b"", ""]], ids=["no field", "an empty one"])
+def test_a_stored_failure_without_a_cause_is_taken_for_any_other(rest: list[Any]) -> None:
+    stored = msgpack.encode(["EnvironmentFailed", NO_ROOM, *rest])
     assert msgpack.decode(stored, type=Failure).cause is Cause.OTHER
 
 
 def test_a_stated_cause_overrules_the_words() -> None:
-    quoted = Failure(kind="UserCode", message="ValueError: the peer's disk is full", stated_cause=Cause.OTHER)
+    quoted = Failure(kind="UserCode", message="ValueError: the peer's disk is full", cause=Cause.OTHER)
     assert not is_for_lack_of_room(quoted)
-    assert is_for_lack_of_room(
-        Failure(
-            kind="InputGone",
-            message="reworded",
-            stated_cause=Cause.NO_ROOM,
-        )
-    )
+    assert is_for_lack_of_room(Failure(kind="InputGone", message="reworded", cause=Cause.NO_ROOM))
 
 
 def test_a_cause_of_a_later_release_is_taken_for_any_other() -> None:
@@ -45,7 +40,7 @@ def test_the_words_that_stored_failures_and_other_releases_rely_on_stay() -> Non
 @pytest.mark.parametrize(
     "before", [[], [["failed", b"attach", "exit code 1"]], [["failed", b"attach", ""], b"x"]]
 )
-def test_attach_knows_the_row_for_older_clients_by_its_text(before: list[Any]) -> None:
+def test_attach_drops_the_false_failure_of_stored_results_by_its_text(before: list[Any]) -> None:
     changes = [["changes", b"1"], ["changes", b"2"], b"content"]
     rows = [
         *before,

@@ -15,11 +15,16 @@ from msgspec import Meta, Struct, inspect
 
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.packing.specs.spec import JobSpec
+from membership.consensus.register import Ballot, Record
 from membership.swim.messages import Ping
 from membership.view import NodeId
 from p2p.errors import MalformedFrame, UnknownMessage
+from p2p.messages.entries import Entry
 from p2p.messages.jobs import Follow
-from p2p.messages.questions import MembersAre
+from p2p.messages.paged_records import PagedRecord, WinnerPage
+from p2p.messages.pages import PagedFrame
+from p2p.messages.questions import MembersAre, Refused
+from p2p.messages.releases import ENDINGS
 from p2p.messages.ring import AskWhere
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope, Kind, WireFormat
@@ -30,7 +35,14 @@ TYPES: dict[str, type[Struct]] = {
     "record": JobRecord,
     "spec": JobSpec,
 }
-LAYOUT = pathlib.Path(__file__).with_name("layout-0.2.json")
+QUESTIONS = [kind.tag for kind in KINDS if kind.role is Role.OBSERVE or kind.message.__name__ in ENDINGS]
+# What another release may read: the questions of its clients, their answers, and what is stored.
+LASTING: dict[str, type[Any]] = {
+    **{str(tag): TYPES[str(tag)] for question in QUESTIONS for tag in (question, question + 1)},
+    **{str(kind.tag): kind.message for kind in KINDS if kind.message in (Refused, PagedFrame)},
+    **{kind.__name__: kind for kind in (Ballot, Entry, JobRecord, JobSpec, PagedRecord, Record, WinnerPage)},
+}
+LAYOUT = pathlib.Path(__file__).with_name("layout.json")
 
 
 # -- safe forms -----------------------------------------------------------------------------------------
@@ -195,12 +207,12 @@ def breaks(old: Any, new: Any, path: str) -> Iterator[str]:
                 yield from breaks(before, after, path)
 
 
-@pytest.mark.parametrize("name", json.loads(LAYOUT.read_text()) if LAYOUT.exists() else [])
-def test_messages_and_stored_values_change_in_ways_that_release_0_2_understands(name: str) -> None:
+@pytest.mark.parametrize("name", json.loads(LAYOUT.read_text()))
+def test_what_crosses_releases_changes_only_in_ways_that_they_understand(name: str) -> None:
     """See the rules in `p2p.messages.wire`; running this module with `python -m` writes the layout anew."""
-    assert name in TYPES, "this release must still know the message"
+    assert name in LASTING, "this release must still know the message"
     old = json.loads(LAYOUT.read_text())[name]
-    assert list(breaks(old, layout(inspect.type_info(TYPES[name])), TYPES[name].__name__)) == []
+    assert list(breaks(old, layout(inspect.type_info(LASTING[name])), LASTING[name].__name__)) == []
 
 
 class Small(Struct, array_like=True):
@@ -331,5 +343,5 @@ def test_an_unknown_member_of_an_enum_is_the_fallback_or_refuses_this_message_al
 
 
 if __name__ == "__main__":
-    rows = [f"{json.dumps(name)}: {json.dumps(layout(inspect.type_info(TYPES[name])))}" for name in TYPES]
+    rows = [f"{json.dumps(name)}: {json.dumps(layout(inspect.type_info(LASTING[name])))}" for name in LASTING]
     LAYOUT.write_text("{\n" + ",\n".join(rows) + "\n}\n")

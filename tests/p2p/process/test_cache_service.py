@@ -168,7 +168,7 @@ def test_peers_fetch_newer_tables_for_as_long_as_another_lacks_room(peer: Peer) 
 
 def test_a_job_that_names_no_version_gets_the_tables_of_all(peer: Peer) -> None:
     peer.spools.use("job", PLAN)
-    peer.spools.use("of 0.12.0", SimpleNamespace(caches=(CACHE,), cache_versions=()))
+    peer.spools.use("ignores edits", SimpleNamespace(caches=(CACHE,), cache_versions=()))
     assert not peer.spools.versions_of_jobs(CACHE)
 
 

@@ -84,7 +84,7 @@ def test_spills_are_stored_in_place_and_copied_in_their_order(outputs: TaskOutpu
     done = TaskDone(4, 9, str(path), xxhash.xxh3_128_digest(body), runs, bytes_out=5)
     found, covers = sources(outputs, done), Covers(partitions=(0, 1), tasks=(4,), attempts=(9,))
     assert known_digest(found) == done.digest
-    # Earlier releases refuse a header that does not begin with the job.
+    # Only a header with several runs for a partition begins with a mark.
     assert [msgpack.unpackb(heading(JOB, 0, some, covers))[0] for some in (found, found[:2])] == [2, JOB]
     first, second = Store(str(tmp_path / "first")), Store(str(tmp_path / "second"))
     first.take(JOB, 0, found, covers)

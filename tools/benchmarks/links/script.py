@@ -1,6 +1,6 @@
 """The jobs of the benchmark, as a user writes them: `python script.py JOB OUTPUT INPUT…`.
 
-This file is copied to the laptop. It uses only public names of release 0.7.0, so that any checkout runs it.
+This file is copied to the laptop. It uses only public names, so that any checkout runs it.
 `RINGREDUCE_ON=ring` sends the jobs to the peers.
 """
 

@@ -37,6 +37,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import ringreduce as rr
 
+from mapreduce.interfaces.datasets.planning import RULES
 from mapreduce.interfaces.datasets.verb_functions import Sampled
 from tools.benchmarks.processes import tree_cpu_s
 from tools.checks.datasets import evolving, stateful
@@ -553,8 +554,6 @@ def problem_of(seed: int) -> str | None:
 
 def main() -> int:
     """Run many chains, and print those that are wrong."""
-    from mapreduce.interfaces.datasets.planning import RULES  # earlier releases import this file too
-
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--count", type=int, default=2000)

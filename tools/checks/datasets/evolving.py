@@ -16,6 +16,8 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import ringreduce as rr
 
+from mapreduce.interfaces.datasets.sources.sample_positions import SAMPLE_FILES, evenly_spaced
+
 Row = dict[str, Any]
 EARLY = pa.schema([("id", pa.int64()), ("k", pa.int64()), ("x", pa.int64())])
 LATE = pa.schema([("id", pa.int64()), ("s", pa.string()), ("k", pa.int64()), ("x", pa.float64())])
@@ -61,9 +63,7 @@ def _with_float(row: Row) -> Row:
 def _stored(kind: str, early: list[Row], late: list[Row], folder: Path) -> rr.Dataset[Row]:
     paths = [folder / "000", folder / "001"]
     late_path = paths[-1]
-    if kind == "many csv":  # earlier releases run the other kinds too, and lack this module
-        from mapreduce.interfaces.datasets.sources.sample_positions import SAMPLE_FILES, evenly_spaced
-
+    if kind == "many csv":
         paths = [folder / f"{number:03d}" for number in range(SAMPLE_FILES + 2)]
         late_path = min(set(paths).difference(evenly_spaced(paths)))
     for path in paths:

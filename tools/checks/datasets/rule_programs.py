@@ -1,15 +1,12 @@
 """Random programs of the shapes that the planner's rules look for; `tools.checks.datasets.rules` runs them.
 
-A new rule needs a shape here that makes it apply. Earlier releases run this file too, so it must not import
-the planner. As a program, it reads seeds from standard input, and prints the answer of each.
+A new rule needs a shape here that makes it apply.
 """
 
 from __future__ import annotations
 
 import gzip
-import json
 import operator
-import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -305,18 +302,3 @@ def checked(seed: int) -> Program:
         except (AssertionError, rr.JobError) as error:
             raise AssertionError("\n  ".join([*program.steps, f"{type(error).__name__}: {error}"])) from error
     return program
-
-
-def serve() -> None:
-    """Answer each seed on standard input with a line of JSON."""
-    with rr.session("local", inline=True, history=False, on_message=lambda _: None):
-        for line in sys.stdin:
-            try:
-                answer = checked(int(line)).answer
-            except AssertionError as error:
-                answer = f"failed: {error}"
-            print(json.dumps(answer), flush=True)
-
-
-if __name__ == "__main__":
-    serve()

@@ -1,28 +1,21 @@
 """Random programs that join and loop, with all rules of the planner and with each switched off.
 
     python -m tools.checks.datasets.rules [--first SEED] [--count N] [--on inline|embedded|peers]
-        [--released PYTHON]
 
 A program of `rule_programs` runs with all rules, without each one that has applied, and without all that
 optimize. Each run must give the rows of plain Python. The runs must also agree in order and columns, unless
 the inputs count as large and other optimizing rules have applied.
 
-`--released` names a Python that has ringreduce 0.10.0. Its answer must be exactly that of `optimize=False`.
 A long run also fails if a rule has hardly ever applied.
 """
 
 from __future__ import annotations
 
 import argparse
-import json
-import subprocess
 import sys
-import tempfile
 import time
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
+from contextlib import ExitStack
 from typing import Any
 from unittest import mock
 
@@ -31,7 +24,6 @@ import ringreduce as rr
 from mapreduce.interfaces.datasets.planning import RULES, Plan, plan
 from mapreduce.interfaces.datasets.rules import small_sides
 from mapreduce.interfaces.datasets.running import groundwork
-from tools.checks.datasets import rule_programs
 from tools.checks.datasets.chains import ENGINES
 from tools.checks.datasets.rule_programs import Program, checked, is_large
 
@@ -69,7 +61,7 @@ def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[Progr
             raise AssertionError(f"without {sorted(without)}\n  {error}") from error
 
 
-def check(session: rr.Session, seed: int, released: Callable[[int], str] | None = None) -> set[str]:
+def check(session: rr.Session, seed: int) -> set[str]:
     """Return the rules that apply to the program of a seed. Raise `AssertionError` if one shows."""
     program, applied = _run(session, seed, frozenset())
     runs = {"all rules": (program, applied)}
@@ -79,29 +71,10 @@ def check(session: rr.Session, seed: int, released: Callable[[int], str] | None 
     alike: dict[frozenset[str], dict[str, str]] = defaultdict(dict)
     for name, (run, rules) in runs.items():
         alike[OPTIMIZING & rules if is_large(seed) else frozenset()][name] = run.answer
-    if released:
-        alike[frozenset()]["released"] = released(seed)
     for answers in alike.values():
         lines = [*program.steps, *(f"{name}: {answer}" for name, answer in answers.items())]
         assert len(set(answers.values())) == 1, "\n  ".join(lines)
     return applied
-
-
-@contextmanager
-def _release(python: Path) -> Iterator[Callable[[int], str]]:
-    """Lend a function that gives a seed's answer under another Python, which gets only our `tools`."""
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder, "tools").symlink_to(Path(__file__).parents[2])
-        command = [str(python.absolute()), "-E", "-m", rule_programs.__name__]
-        pipe = subprocess.PIPE
-        with subprocess.Popen(command, cwd=folder, stdin=pipe, stdout=pipe, text=True) as process:
-
-            def answer(seed: int) -> str:
-                assert process.stdout
-                print(seed, file=process.stdin, flush=True)
-                return str(json.loads(process.stdout.readline()))
-
-            yield answer
 
 
 def main() -> int:
@@ -110,7 +83,6 @@ def main() -> int:
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--count", type=int, default=2000)
     parser.add_argument("--on", choices=ENGINES, default="inline")
-    parser.add_argument("--released", type=Path, metavar="PYTHON", help="compare with its ringreduce too")
     parser.add_argument("--seconds", type=float, default=float("inf"), help="begin no program after so long")
     given = parser.parse_args()
     ends_s = time.monotonic() + given.seconds
@@ -119,7 +91,6 @@ def main() -> int:
     # Peers count their partitions themselves, so no input is large there.
     seeds = (seed for seed in range(given.first, sys.maxsize) if given.on != "peers" or not is_large(seed))
     with ExitStack() as stack:
-        released = stack.enter_context(_release(given.released)) if given.released else None
         on = stack.enter_context(rr.LocalSwarm(PEERS, slots=1)) if given.on == "peers" else "local"
         options: dict[str, Any] = (
             {} if given.on == "peers" else {"history": False, "inline": given.on == "inline"}
@@ -128,7 +99,7 @@ def main() -> int:
         while done < given.count and time.monotonic() < ends_s:
             seed = next(seeds)
             try:
-                applied.update(check(session, seed, released))
+                applied.update(check(session, seed))
             except AssertionError as error:
                 print(f"seed {seed}: {error}", flush=True)
                 wrong += 1

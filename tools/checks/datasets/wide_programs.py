@@ -1,13 +1,8 @@
 """Random programs on inputs that count as large, and what users can see of them.
 
-    python -m tools.checks.datasets.wide_programs [--first SEED] [--count N] [--released PYTHON]
+    python -m tools.checks.datasets.wide_programs [--first SEED] [--count N]
 
-Each program runs with the plans for 2 and for 48 slots, and must give the same bytes. `--released` names a
-Python that has ringreduce 0.12.0. Its parts and their order must be the same too, but for the last digits of
-floats. That release runs this file, so it must not import the planner.
-
-The frames of blocks weigh a thousand times as much here as in a real job. So against a release, about one
-program in some hundred may differ because the bytes before its last shuffle lie at the border of a partition.
+Each program runs with the plans for 2 and for 48 slots, and must give the same bytes.
 """
 
 from __future__ import annotations
@@ -15,11 +10,10 @@ from __future__ import annotations
 import argparse
 import json
 import re
-import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, chdir, contextmanager
+from contextlib import chdir, contextmanager
 from dataclasses import dataclass
 from operator import add
 from pathlib import Path
@@ -165,29 +159,12 @@ def rounded(answer: str) -> str:
     return re.sub(r"\d+\.\d+", lambda found: f"{float(found[0]):.8g}", answer)
 
 
-def _problem(seed: int, released: Callable[[int, int], str] | None) -> str:
+def _problem(seed: int) -> str:
     runs = {slots: run(seed, slots) for slots in SLOTS}
     steps = ", ".join(runs[2].steps)
     if len({one.answer for one in runs.values()}) > 1:
         return f"{steps}: the slots show"
-    for slots in SLOTS if released else ():
-        if released and rounded(released(seed, slots)) != rounded(runs[slots].answer):
-            return f"{steps}: the release differs on {slots} slots"
     return ""
-
-
-@contextmanager
-def _release(python: Path) -> Iterator[Callable[[int, int], str]]:
-    """Lend a function that gives an answer under another Python, which gets only this file."""
-    command = [str(python.absolute()), "-I", __file__, "--serve"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-
-        def answer(seed: int, slots: int) -> str:
-            assert process.stdout
-            print(seed, slots, file=process.stdin, flush=True)
-            return str(json.loads(process.stdout.readline()))
-
-        yield answer
 
 
 def main() -> int:
@@ -195,20 +172,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--count", type=int, default=200)
-    parser.add_argument("--released", type=Path, metavar="PYTHON", help="compare with its ringreduce too")
-    parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     given = parser.parse_args()
-    if given.serve:
-        for line in sys.stdin:
-            print(json.dumps(run(*map(int, line.split())).answer), flush=True)
-        return 0
     wrong = 0
-    with ExitStack() as stack:
-        released = stack.enter_context(_release(given.released)) if given.released else None
-        for seed in range(given.first, given.first + given.count):
-            if problem := _problem(seed, released):
-                print(f"seed {seed}: {problem}", flush=True)
-                wrong += 1
+    for seed in range(given.first, given.first + given.count):
+        if problem := _problem(seed):
+            print(f"seed {seed}: {problem}", flush=True)
+            wrong += 1
     print(f"{given.count:,} programs from seed {given.first}: {wrong} wrong")
     return int(bool(wrong))
 

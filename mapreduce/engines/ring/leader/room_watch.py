@@ -105,4 +105,4 @@ class RoomWatch:
         if folder is not None and not folder.is_only_copy:
             message += "With --url-only (url_only=True), the peers keep no copy of the output. "
         kind = FailureKind.ENVIRONMENT_FAILED
-        return Failure(kind=kind, message=message + ADVICE, stated_cause=Cause.NO_ROOM)
+        return Failure(kind=kind, message=message + ADVICE, cause=Cause.NO_ROOM)

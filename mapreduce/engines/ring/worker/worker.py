@@ -324,7 +324,7 @@ class Worker:
     ) -> list[WorkerEffect]:
         """`Fetch` failed with every holder: the leader may know others by now."""
         message = f"its input could not be fetched: {reason}"[:1024]
-        failure = Failure(kind=INPUT_GONE, message=message, stated_cause=cause)
+        failure = Failure(kind=INPUT_GONE, message=message, cause=cause)
         return self.on_task_failed(job, attempt, failure, now)
 
     def on_input_awaited(self, job: str, attempt: int, wait: InputWait, now: float) -> list[WorkerEffect]:

@@ -477,7 +477,7 @@ class WorkerJob:
             return
         if problem := exceeded_limit(output.result):
             self.out.append(CancelTask(job=self.job, attempt=attempt))  # for what it wrote
-            failure = Failure(kind="JobDefinitionError", message=problem, stated_cause=Cause.REPORT_TOO_LARGE)
+            failure = Failure(kind="JobDefinitionError", message=problem, cause=Cause.REPORT_TOO_LARGE)
             self.task_failed(attempt, failure, (), now)
             return
         self.attempts.mark_pushing(held)

@@ -5,7 +5,7 @@ library to the workers nor makes them import it.
 
 An "error" filter raises only in a worker that has set the same filter itself: by importing a module, or
 through `PYTHONWARNINGS`. Otherwise the warning is shown. A test runner sets such filters around any code, and
-a spawned process lacks those too. Inheriting them would fail jobs that succeed on earlier releases.
+a spawned process lacks those too. Inheriting them would fail jobs that succeed in a standard pool.
 """
 
 from __future__ import annotations

@@ -250,7 +250,7 @@ class SharedWork(JobPart):
         self._runner.throttle(attempt.writer.job, attempt.writer.attempt, is_throttled=is_throttled)
 
     def _fail(self, writer: Writer, kind: str, reason: str, cause: Cause = Cause.OTHER) -> None:
-        failure = Failure(kind=kind, message=reason, node=self._me, stated_cause=cause)
+        failure = Failure(kind=kind, message=reason, node=self._me, cause=cause)
         self._events.append(t.TaskFailed(writer.job, writer.attempt, failure))
 
 

@@ -156,7 +156,7 @@ def test_a_write_to_a_large_array_stays_in_its_call(store, monkeypatch, max_maps
     assert (arguments_of(call)[0] == array).all()
 
 
-def test_joined_pieces_are_a_plain_pickle_for_earlier_releases(store):
+def test_joined_pieces_are_a_plain_pickle(store):
     array = pytest.importorskip("numpy").arange(60_000.0)
     writer = pickle_pieces.PieceWriter(store)
     pickle.dump(array, writer, protocol=5)
@@ -175,7 +175,7 @@ def test_a_large_global_leaves_the_code_and_is_stored_once_for_all_programs(stor
     assert first.code != second.code
     assert first.large == second.large != ()
     assert script.LARGE in first.whole_code().job
-    assert b"large_globals" not in first.whole_code().job  # a peer of 0.4 lacks that module
+    assert b"large_globals" not in first.whole_code().job
 
 
 def test_the_modules_that_a_stored_global_needs_are_still_found(store, monkeypatch):

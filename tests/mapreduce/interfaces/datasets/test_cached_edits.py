@@ -196,7 +196,7 @@ def test_a_row_that_another_process_has_redone_is_not_redone_again(monkeypatch):
 
     def meanwhile(self, entry):
         cached = self._cached
-        other = result_store.Store(result_store.folders_of("c", cached.location), cached.version, {}, False)
+        other = result_store.Store(result_store.folders_of("c", cached.location), cached.version, {})
         other.add([(entry.key, self._pickle_of("theirs"))])
         other.close()
         return is_refused(self, entry)

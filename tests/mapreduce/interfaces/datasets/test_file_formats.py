@@ -56,11 +56,6 @@ def test_a_code_makes_its_column_text(code: str) -> None:
     assert rows_of(rr.read_csv(saved(f"id\n1\n{code}\nNA\n"))) == [{"id": "1"}, {"id": code}, {"id": "NA"}]
 
 
-def test_an_older_peer_that_joins_later_cannot_ignore_that_types_were_inferred() -> None:
-    *_, binding_fields = rr.Csv(inferred=()).__reduce_ex__(5)[1]
-    assert "_inferred_" in binding_fields
-
-
 def test_declared_types_go_before_inferred_ones() -> None:
     path = saved("id,Day,n\n007,2026-01-02,1\n008,NA,2\n")
     assert rows_of(rr.read_csv(path, types={"id": int, "day": date, "n": str})) == [

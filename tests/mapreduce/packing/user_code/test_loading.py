@@ -23,7 +23,7 @@ from mapreduce.packing.user_code.code import (
     replace_job,
     unpack,
 )
-from mapreduce.packing.user_code.code_packing import pack, repack
+from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.finding import examples, examples_text, load
 
 ROOT = Path(__file__).parents[4]
@@ -338,16 +338,6 @@ def test_the_main_guard_does_not_fire(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["json.py", "my.job.py", "count"])
 def test_a_file_that_no_import_reaches_has_the_name_of_job_files(tmp_path: Path, name: str) -> None:
     assert load_file(write(tmp_path, "name = __name__\n", name)).name == JOB_MODULE
-
-
-def test_a_stored_job_that_refers_to_the_common_name_of_job_files_opens(tmp_path: Path) -> None:
-    job, code, _ = load(write(tmp_path, PLAIN), {})
-    (step,) = job.steps.values()
-    for function in (step.mapper, step.reducer):
-        function.__module__ = JOB_MODULE  # as earlier releases called it
-    stored = repack(job, code)
-    assert JOB_MODULE.encode() in stored.job
-    assert mapped_in_a_new_process(stored, tmp_path) == "[('a', 1), ('b', 1)]"
 
 
 def test_a_module_of_another_program_keeps_its_name_when_the_job_is_gone(tmp_path: Path) -> None:

@@ -48,8 +48,10 @@ class Cache:
         self.warnings: list[str] = []
         self._stack = stack
 
-    def store(self, version: bytes = OLD, *, ignore_edits: bool = False) -> Store:
-        store = Store(Folders(str(self.folder), str(self.folder)), version, {"f": "digest"}, ignore_edits)
+    def store(self, version: bytes = OLD, *others: bytes) -> Store:
+        store = Store(
+            Folders(str(self.folder), str(self.folder)), version, {"f": "digest"}, (version, *others)
+        )
         return self._stack.enter_context(closing(store))
 
     def log(self, *rows: int) -> None:
@@ -123,8 +125,8 @@ def test_other_versions_count_only_on_request_and_after_ones_own(cache: Cache) -
             store.add([(key(0), version)])
     for _ in ("logs", "table"):
         assert results(cache.store(NEWEST), key(0)) == []
-        assert results(cache.store(NEWEST, ignore_edits=True), key(0)) == [NEW, OLD]
-        assert results(cache.store(OLD, ignore_edits=True), key(0)) == [OLD, NEW]
+        assert results(cache.store(NEWEST, NEW, OLD), key(0)) == [NEW, OLD]
+        assert results(cache.store(OLD, NEW), key(0)) == [OLD, NEW]
         assert [stored.version for stored in cache.caches.settle("labels").versions] == [NEW, OLD]
 
 
@@ -167,7 +169,7 @@ def test_a_damaged_table_gives_no_wrong_result_and_stays(cache: Cache, column: s
     for row in (2, 3):
         cache.log(row)
         cache.settle()
-    assert cache.rows(cache.store(ignore_edits=True)) == [1, 2, 3]
+    assert cache.rows(cache.store(OLD, NEW)) == [1, 2, 3]
     assert cache.warnings
     assert (len(cache.files()), len(cache.files("*.damaged.*"))) == (2, 1)
 

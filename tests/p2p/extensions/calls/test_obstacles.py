@@ -45,5 +45,5 @@ def test_a_lost_side_file_is_asked_for_again(file: str) -> None:
 
 def test_the_words_of_a_lost_block_do_not_make_another_failure_one() -> None:
     message = "Permission denied: /data/this file is on no running peer"
-    failure = Failure(kind=FailureKind.ENVIRONMENT_FAILED, message=message, stated_cause=Cause.OTHER)
+    failure = Failure(kind=FailureKind.ENVIRONMENT_FAILED, message=message, cause=Cause.OTHER)
     assert obstacle_of(failure) is Obstacle.UNABLE

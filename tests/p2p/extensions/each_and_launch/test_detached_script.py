@@ -192,11 +192,11 @@ def test_a_workers_notice_counts_if_the_life_lacks_the_same(notice: Notice, is_p
     assert noticed(["."], lambda place: place.take_from_workers([notice])) == [notice[:2]] * is_passed_on
 
 
-def test_a_search_for_a_program_only_warns_and_not_in_a_row_that_0_7_reads(
+def test_a_search_for_a_program_only_warns(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     [(kind, data)] = rows_of([Notice(notices.PROGRAM, "sh", notices.SOUGHT)], {}, "script.py")
-    assert (kind, judged(data, is_from_here=True)) == ("more outside", [])
+    assert (kind, judged(data, is_from_here=True)) == ("outside", [])
     assert "the script needs sh" in capsys.readouterr().err
 
 

@@ -112,7 +112,7 @@ def test_who_does_not_answer_may_have_the_record(swarm: MemorySwarm, monkeypatch
     group = begin(swarm)
     lose(swarm, group[1:])
     asked, silent, *_ = others(swarm, group)
-    monkeypatch.setattr(silent.engine.parts.restarts, "receive", lambda *_: None)  # as an earlier release
+    monkeypatch.setattr(silent.engine.parts.restarts, "receive", lambda *_: None)
     answer = restart(swarm, asked)
     assert (answer.reason, silent.id in answer.text) == ("silent", True)
 

@@ -61,7 +61,7 @@ MISSES = (*_OF_SHARES, *OF_VARIABLES, kinds.READ, kinds.PACKAGE_READ, kinds.RESP
 _JUDGED_IN_LIFE = (*_OF_SHARES, *OF_VARIABLES, kinds.UNREACHED, kinds.ALL_VARIABLES, kinds.OVERFLOW)
 _OF_PATHS = (Finding.MISSED, Finding.OTHER, Finding.LEFT, Finding.RETURNED)
 _RULES = Rules(has_stand_in=True, is_unedited=True, is_detached=True)
-# Files and rows name these kinds as 0.7 does.
+# Stored files and rows have other names for these kinds.
 _STORED_KINDS = {kinds.READ: "sought", kinds.LIBRARY_VARIABLE: "maybe variable"}
 _KINDS_BY_STORED = {stored: kind for kind, stored in _STORED_KINDS.items()}
 
@@ -136,15 +136,8 @@ def rows_of(notices: list[Notice], variables: Mapping[str, str], owner: str) -> 
     """Yield the rows of a life that has ended. `owner` names the script."""
     for is_failure, text in _texts(_verdicts_in_life(notices, variables)):
         yield ("failed", os.fsencode(owner), text) if is_failure else ("warning", text)
-    rows = defaultdict(list)
-    for notice in filter(None, map(_for_attach, notices)):
-        # An `attach` of 0.7 skips a row that it does not know, but not a kind.
-        is_of_0_7 = notice.kind in (kinds.READ, kinds.WROTE) or (
-            notice.kind == kinds.PROGRAM and not notice.mark
-        )
-        rows["outside" if is_of_0_7 else "more outside"].append(_stored(notice))
-    for name, stored in rows.items():
-        yield name, json.dumps([host_name(), stored]).encode()
+    if stored := [_stored(notice) for notice in map(_for_attach, notices) if notice]:
+        yield "outside", json.dumps([host_name(), stored]).encode()
 
 
 def command_row(

@@ -17,7 +17,7 @@ from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan, plan_wi
 JOB = "0" * 32
 AWAY = (1, 2, 3)
 AWAITED = Absent(awaited=frozenset(map(node, AWAY)))
-NO_BLOCK = Failure(kind=FailureKind.ENVIRONMENT_FAILED, message="no block", stated_cause=Cause.BLOCK_LOST)
+NO_BLOCK = Failure(kind=FailureKind.ENVIRONMENT_FAILED, message="no block", cause=Cause.BLOCK_LOST)
 
 
 @dataclass(frozen=True)

@@ -17,12 +17,10 @@ from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan, plan_wi
 MARK = (FULL, "1")
 GPU = (HAS_META, "gpu=1")
 NEEDS_GPU = plan_with(plan(), step("main", 3, partitions=1, needs={"gpu": 1}))
-INPUT_REFUSED = Failure(
-    kind=INPUT_GONE, message=f"x cannot be fetched: {NO_ROOM}", stated_cause=Cause.NO_ROOM
-)
+INPUT_REFUSED = Failure(kind=INPUT_GONE, message=f"x cannot be fetched: {NO_ROOM}", cause=Cause.NO_ROOM)
 WRITE_REFUSED = blame_disk(Failure(kind=FailureKind.ENVIRONMENT_FAILED, message="No space left on device"))
 
-CACHE_REFUSED = Failure(kind="JobError", message="in any words", stated_cause=Cause.NO_ROOM)
+CACHE_REFUSED = Failure(kind="JobError", message="in any words", cause=Cause.NO_ROOM)
 
 
 def swarm_whose_only_gpu_is_on_a_full_peer() -> FakeSwarm:

@@ -64,9 +64,7 @@ def test_full_peers_are_places_if_there_are_no_others_and_a_slow_link_fails_no_j
 def test_a_job_fails_if_its_input_fits_on_no_peer_of_a_full_ring(folder: TaskFolder | None) -> None:
     swarm = FillingSwarm(3)
     swarm.mark_all()
-    swarm.outcome = lambda _order, _peer: Failure(
-        kind=INPUT_GONE, message=NO_ROOM, stated_cause=Cause.NO_ROOM
-    )
+    swarm.outcome = lambda _order, _peer: Failure(kind=INPUT_GONE, message=NO_ROOM, cause=Cause.NO_ROOM)
     swarm.submit(plan(tasks=1, task_folder=folder))
     swarm.run_for(80.0)
     assert "does not fit" in str(swarm.record().failure)

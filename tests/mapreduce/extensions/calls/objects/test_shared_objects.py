@@ -127,7 +127,7 @@ def test_a_peer_that_was_given_up_changes_nothing_and_its_initializer_frees_its_
     assert not lock.acquire(False)
 
 
-def test_a_request_names_its_method_as_scripts_of_the_previous_release_expect():
+def test_a_request_names_its_method():
     request = Request(INITIALIZER, 1, 1, label_of_call("Queue", "get"), b"")
     assert request.label == "Queue.get()"
     assert request.calls("get")
