@@ -2,8 +2,8 @@
 
 Theory
 ------
-A *packed file* is an ordinary file of one block, with an id and an entry of its own. So names, removals,
-conflicts and clients of release 0.9 treat it like any other. Only its id is special::
+A *packed file* is an ordinary file of one block, with an id and an entry of its own. So names, removals and
+conflicts treat it like any other. Only its id is special::
 
     "ac" | random part (24 digits) | mark (10) | index (4), from 1
 

@@ -128,7 +128,7 @@ class KeepParts(Struct, frozen=True, kw_only=True, array_like=True):
 class Released(Struct, frozen=True, kw_only=True, array_like=True):
     """The job's only reader needs nothing more of it; see `p2p.answers.releases`.
 
-    `CancelJob` describes the flags. Only earlier releases set `is_evicted`, and nothing reads it.
+    `CancelJob` describes the flags.
 
     Attributes:
         ended_at_s: Unless it is 0, only the job that has ended at this ring time is meant.
@@ -139,7 +139,6 @@ class Released(Struct, frozen=True, kw_only=True, array_like=True):
     is_forced: bool = False
     gives_up_output: bool = False
     stays: bool = False
-    is_evicted: bool = False
     ended_at_s: Finite = 0.0
 
 

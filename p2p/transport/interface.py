@@ -48,8 +48,7 @@ __all__ = [
     "check_bulk",
 ]
 
-# Of all parts of a message. Release 0.9 takes 4 MiB, which only the header of a later job's runs can exceed.
-MAX_BULK_BYTES = 5 * 1024 * 1024
+MAX_BULK_BYTES = 5 * 1024 * 1024  # of all parts of a message
 MAX_BULK_PARTS = 64
 IN_USE_S = 45.0  # a connection idle for this long may close just because it is unused
 
