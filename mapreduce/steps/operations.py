@@ -221,9 +221,9 @@ class Join(Operation):
         """Whether `right_names` applies to an input."""
         return bool(self.right_key) and self.side_of(input_name) == RIGHT
 
-    def is_wrapped(self, input_name: str) -> bool | None:
-        """Whether an input is among `wrapped`; None if the job does not say."""
-        return None if self.wrapped is None else self.table_name(self.side_of(input_name)) in self.wrapped
+    def is_wrapped(self, input_name: str) -> bool:
+        """Whether an input is among `wrapped`."""
+        return self.wrapped is not None and self.table_name(self.side_of(input_name)) in self.wrapped
 
     def keeps(self, side: int) -> bool:
         """Whether the rows of a side that have no match are in the output."""

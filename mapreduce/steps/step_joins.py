@@ -67,7 +67,7 @@ def join_of_steps(
     how: str = "inner",
     mapper: Mapper | None = None,
     partitions: int | None = None,
-    wrapped: Names | None = None,
+    wrapped: Names = (),
 ) -> PlannedStep:
     """Return the step that joins the rows of two different steps through the shuffle; see `Join`.
 
@@ -130,7 +130,7 @@ def fits_columns(blocks: Iterable[tuple[int, bytes]], is_wrapped: bool) -> bool:
     return _SAME_IN_COLUMNS.issuperset(kinds.values())
 
 
-def _rows_in(codec: int, payload: bytes, is_wrapped: bool | None) -> tuple[Names, list[Row]]:
+def _rows_in(codec: int, payload: bytes, is_wrapped: bool) -> tuple[Names, list[Row]]:
     """Return the columns that a block declares, if any, and its rows."""
     if codec in (ARROW_CODEC, ROWS_CODEC):
         rows = rows_of_block(codec, payload)
@@ -169,7 +169,7 @@ class BroadcastJoin:
         how: str = "inner",
         reader: Any = None,
         upstream: Sequence[Any] = (),
-        is_wrapped: bool | None = None,
+        is_wrapped: bool = False,
         label: str = "",
         filled: Names = (),
         hidden_readers: Sequence[Any] = (),

@@ -106,7 +106,7 @@ class TextInFolders:
         absent = named.keys() - _header(reader, split) if (columns or types) and not is_json else set()
         if others := [name for name in columns if name not in named]:
             # Files with and without a folder's column must agree on its position and type. If a step reads
-            # only such columns, they stay text, as in 0.3.0. A null folder's files spell null in many ways.
+            # only such columns, they stay text. A null folder's files spell null in many ways.
             columns = [*others, *named]
             own = {name: type(one) for name, one in named.items() if not isinstance(one, str | None)}
             types = own | types | {name: type(None) for name in named if named[name] is None and not is_json}

@@ -6,7 +6,7 @@
 `if __name__ == "__main__":` block does not run. Its functions and classes are pickled by name, and these
 names resolve in child processes, in their children, and in any program that can import the file. If no import
 can reach the file (`json.py`, `my.job.py`), its module is named `JOB_MODULE`. Every other job file has that
-name as an alias, because jobs stored by earlier releases refer to it.
+name as an alias, which marks the modules that were imported after it.
 
 *A script or notebook* that calls `Job.run` is not executed again, since it may have no `__main__` guard. What
 the job needs from `__main__` is pickled by value (`mapreduce.packing.user_code.by_value`), and loaded into a

@@ -127,16 +127,14 @@ def table_row(record: Any) -> Row:
     return row_of(record)
 
 
-def rows_among_pairs(pairs: Iterable[tuple[Any, Any]], is_wrapped: bool | None) -> Iterator[Any]:
+def rows_among_pairs(pairs: Iterable[tuple[Any, Any]], is_wrapped: bool) -> Iterator[Any]:
     """Yield the rows that the pairs of a dataset's step stand for.
 
     Args:
-        is_wrapped: If True, each value is a row; if False, each pair is. It is None for jobs of release 0.3.
+        is_wrapped: If True, each value is a row; if False, each pair is.
     """
     if is_wrapped:
         return map(itemgetter(1), pairs)
-    if is_wrapped is None:
-        return (pair[1] if pair[0] is None and isinstance(pair[1], dict) else pair for pair in pairs)
     return (pair[1].row if type(pair[1]) is OtherRow else pair for pair in pairs)
 
 

@@ -57,7 +57,7 @@ class JoinAttempt(PlainAttempt):
         if not step.after or step.mapper is not None or step.skip_limit or self._slice is not None:
             return False
         is_changed = join.used is not None or join.renames(input_name) or self._form.blank_keys
-        return bool(join.is_wrapped(input_name)) and not is_changed
+        return join.is_wrapped(input_name) and not is_changed
 
     def _file_streams(self, file: Split) -> Iterator[Iterable[Pair]]:
         if not self._passes_stored_rows(file.name):

@@ -418,7 +418,7 @@ def _row(record: Any) -> Row:
     return row if type(row) is dict else dict(row)  # names must match exactly, as they do in a table
 
 
-def rows_of_side(pairs: Iterable[Pair], is_wrapped: bool | None) -> Iterator[list[Row]]:
+def rows_of_side(pairs: Iterable[Pair], is_wrapped: bool) -> Iterator[list[Row]]:
     """Yield copies of what the mapper of a join's side gives as chunks of dicts."""
     for some in chunks(pairs, CHUNK_PAIRS, kept_pairs):
         yield list(as_dicts(rows_among_pairs(some, is_wrapped), _row))

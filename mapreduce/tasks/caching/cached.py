@@ -31,8 +31,7 @@ class Cached:
         version, ingredients: They identify the function's code, and the values that it refers to.
         ignore_edits: The results of all other versions count too, or those that an `EDIT_TEXT` names.
         location: It is what `Caches.opened` has given.
-        accepted: The versions whose results count, the best first, beginning with `version`. It is empty in
-            a job of release 0.12.0: there `version` counts, and with `ignore_edits` all others too.
+        accepted: The versions whose results count, the best first, beginning with `version`.
         accepts_edits: `ignore_edits` holds for this version, so the results of `other_method` count too.
         began_ns: All stored entries are older. Those of this run are not, whatever a clock says.
         redone_ns: It is `began_ns` of the last run with `redo` that has stored a result. A keep of older

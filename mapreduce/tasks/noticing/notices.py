@@ -60,7 +60,7 @@ QUOTAS: Final = {
 }
 MAX_LINE_CHARS = 1_000
 MAX_REMEMBERED = 10_000  # subjects that a process does not tell twice
-# Begins the path of a file that only appeared while a task ran. Earlier releases normalize it away.
+# Begins the path of a file that only appeared while a task ran.
 UNKNOWN_WRITER: Final = "././"
 
 

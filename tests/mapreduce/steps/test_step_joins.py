@@ -63,7 +63,8 @@ def broadcast(right: Rows, typed: bool, folder: Path, *arguments: Any, **options
     with Job(steps={"right": source(right, typed)}).run(lines=["x"], inline=True) as result:
         write_side_file(result._blocks(), str(folder / "right"))
     task._side_files = {"right": str(folder / "right")}
-    return pickle.loads(pickle.dumps(BroadcastJoin(["right"], *arguments, **options)))  # type: ignore[no-any-return]
+    join = BroadcastJoin(["right"], *arguments, is_wrapped=True, **options)
+    return pickle.loads(pickle.dumps(join))  # type: ignore[no-any-return]
 
 
 @pytest.fixture(autouse=True)
@@ -77,7 +78,7 @@ def own_side_files(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("how", ["inner", "left", "right", "outer", "anti"])
 def test_two_steps_are_joined_on_keys_with_different_names(how: str, typed: bool) -> None:
     left, right = tables(1)
-    join = join_of_steps("l", "r", ["a", "b"], right_on=["k", "b"], how=how, partitions=2)
+    join = join_of_steps("l", "r", ["a", "b"], right_on=["k", "b"], how=how, partitions=2, wrapped=("l", "r"))
     job = Job(steps={"l": source(left, typed), "r": source(right, typed), "join": join})
     with job.run(lines=["x"], inline=True) as result:
         found = result.to_arrow().to_pylist()

@@ -43,7 +43,7 @@ class Request(NamedTuple):
 
 
 def label_of_call(name: str, method: str) -> str:
-    """Return the label of a method's call. Scripts of the previous release decide by this form too."""
+    """Return the label of a method's call."""
     return f"{name}.{method}()"
 
 
