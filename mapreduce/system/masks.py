@@ -106,7 +106,7 @@ class Mask:
         """Hide all but the ordinary values of `--env`: the text describes the user's data."""
         return self._secrets.hide(text, _credential_spans(text, spares_settings=True))
 
-    def may_change(self, data: bytes) -> bool:
+    def may_change(self, data: bytes | bytearray) -> bool:
         """Whether any text within some packed data may have something to hide."""
         text = data.decode(errors="replace")
         return self._all.may_be_in(text) or without_credentials(text) != text

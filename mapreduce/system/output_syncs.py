@@ -54,7 +54,7 @@ def sync_output(paths: Iterable[str | os.PathLike[str]], *, with_names: bool = T
     Raises:
         OSError: the disk is full or broken. A file system that cannot sync raises nothing.
     """
-    wanted = set(map(os.fspath, paths))
+    wanted = {os.fspath(path) for path in paths}
     if with_names:
         for folder in {os.path.dirname(path) for path in wanted}:
             wanted.update(_folders_up_to_mount(os.path.realpath(folder)))

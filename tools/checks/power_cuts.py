@@ -78,7 +78,7 @@ def _named_files(path: str, version: str, count: int = ROWS, *, overwrite: bool 
         rr.items(list(_files(version, count).items())).write_files(path, overwrite=overwrite)
 
 
-def _each(path: str, version: str, **options: bool) -> None:
+def _each(path: str, version: str, **options: Any) -> None:
     with GrowingDirectory(path, **options) as directory:
         for name, content in _files(version).items():
             directory.publish({name: directory.stage([content])})

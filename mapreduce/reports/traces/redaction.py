@@ -72,6 +72,6 @@ def with_masked_keys(measures: bytes, hide: Callable[[str], str], aliases: dict[
     try:
         keys, columns = msgpack.unpackb(details)
         keys = [(shown(key), *rest) for key, *rest in keys]
-        return numbers + msgpack.packb((keys, columns))
+        return numbers + bytes(msgpack.packb((keys, columns)))
     except (ValueError, TypeError):
         return numbers

@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from hashlib import file_digest
+from typing import Any, cast
 
 from xxhash import xxh3_128
 
@@ -67,4 +68,4 @@ def _of_url(source: InputSource) -> str:
         return tag
     planned = Split(source.path, source.name, size_bytes=source.size_bytes, version=source.version)
     with reading_split(planned), open_stored(source.path, source.name) as file:
-        return file_digest(file, xxh3_128).hexdigest()  # type: ignore[arg-type]  # it has `readinto`
+        return str(file_digest(cast(Any, file), xxh3_128).hexdigest())  # it has `readinto`

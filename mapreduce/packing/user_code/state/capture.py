@@ -15,6 +15,7 @@ from dataclasses import dataclass, is_dataclass, replace
 from enum import Enum
 from functools import cached_property
 from types import FunctionType
+from typing import Any
 
 from mapreduce.packing.user_code.changed_globals import Globals, changed_globals, sendable
 from mapreduce.packing.user_code.code import MAIN
@@ -187,7 +188,7 @@ def _is_of_pickler(value: object) -> bool:
     return type(value) is FunctionType and module_of(value).partition(".")[0] == "cloudpickle"
 
 
-def _is_sent_by_name(one: type | FunctionType) -> bool:
+def _is_sent_by_name(one: Any) -> bool:
     if module_of(one) == MAIN and under_its_name(one) is one:  # a worker cannot import it
         return True
     return isinstance(one, type) and (issubclass(one, Enum | tuple) or is_dataclass(one))

@@ -141,7 +141,7 @@ def launched_script(ring: Ring, users: Users) -> None:
     users.finish(users.put("input", must=True))
     ring.heal()
     step = PlannedStep(
-        mapper=_Script(LAUNCH_ID, ("script.py",), (), (), (), (), ()),
+        mapper=_Script(LAUNCH_ID, ("script.py",), (), (), (), (), (), saver=b""),
         inputs=OwnInputs(items=Items([0], 1)),
         reader=Records(),
         max_attempts=MAX_LAUNCH_ATTEMPTS,
