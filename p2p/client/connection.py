@@ -492,14 +492,18 @@ class Client:
             self._send(arrival.remote, answer)
         return [self._admitted(frame, arrival.remote, is_joined=True) for frame in frames]
 
+    def _decoded(self, frame: bytes, *, is_joined: bool = False) -> Any:
+        """Return the message of a frame in our version or the common one. Raises `WireError`."""
+        if peek_version(frame) == COMMON_VERSION:
+            frame = in_version(frame, self._wire.version)
+        else:
+            self.contact.has_met_our_release = True
+        return self._gate.admit(frame, Role.PEER, is_joined=is_joined).message
+
     def _admitted(self, frame: bytes, remote: str, *, is_joined: bool = False) -> Any:
         """Return a frame's message; None if it only says that the peer runs another release."""
         try:
-            if peek_version(frame) == COMMON_VERSION:
-                frame = in_version(frame, self._wire.version)
-            else:
-                self.contact.has_met_our_release = True
-            message = self._gate.admit(frame, Role.PEER, is_joined=is_joined).message
+            message = self._decoded(frame, is_joined=is_joined)
         except WireError as error:
             self._lender = None
             raise RequestRefused(f"{remote}: {error}") from None

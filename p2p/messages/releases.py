@@ -32,7 +32,8 @@ Why it is safe
    older peer hears a higher version, so while it is alone it takes no jobs and no files; 0.2 to 0.14 do
    that too. Once it is upgraded, it returns like any peer after a reboot, with its copies and votes.
 3. *No work crosses releases.* A client sends work only in its own version, which earlier peers refuse unread.
-   Clients up to 0.14 send theirs in the common version, and our peers refuse that.
+   Clients up to 0.14 send theirs in the common version, and our peers refuse that. They then refuse the
+   connection's questions too: a pool reports refusals only while no peer answers it.
 
 Pure: no clock, socket, file or process.
 """

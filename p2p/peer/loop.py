@@ -380,7 +380,8 @@ class Peer:
             if refusal.theirs != COMMON_VERSION:
                 raise
             envelope = self._gate.admit(in_version(arrival.frame, self.wire.version), arrival.role)
-            if is_work(envelope.message, self.wire):
+            connection.has_foreign_work |= is_work(envelope.message, self.wire)
+            if connection.has_foreign_work:
                 raise
             return envelope
 

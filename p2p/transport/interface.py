@@ -69,15 +69,17 @@ class Connection:
 
     All frames from one connection refer to the same object. The receiver may store the sender's identity in
     `speaker` and read it again from that connection's `HungUp`, whose time it notes in `closed_at`. In
-    `is_foreign` it notes that the sender is a client of another release.
+    `is_foreign` it notes that the sender is a client of another release, and in `has_foreign_work` that it was
+    refused for that.
     """
 
-    __slots__ = ("closed_at", "is_foreign", "speaker")
+    __slots__ = ("closed_at", "has_foreign_work", "is_foreign", "speaker")
 
     def __init__(self) -> None:
         self.speaker = ""
         self.closed_at = inf
         self.is_foreign = False
+        self.has_foreign_work = False
 
     def is_link_idle(self) -> bool:
         """Like `Transport.is_link_idle`, for replies. Ask this when a frame has just arrived."""

@@ -97,7 +97,8 @@ def test_a_client_of_an_earlier_release_gets_answers_but_its_work_is_refused() -
     (refused,) = client.ask(peer, SUBMIT)
     assert (type(refused), refused.kind) == (Refused, LATER_RELEASE)
     assert refused.text.endswith("upgrade ringreduce on this computer")
-    assert client.ask(peer, AskMembers(number=3))[0].earlier_peers == ""
+    assert client.ask(peer, AskMembers(number=3)) == [refused]  # so that a pool says why it waits
+    assert Asker(world, wire=COMMON).ask(peer, AskMembers(number=1))[0].earlier_peers == ""
 
 
 def test_a_client_of_a_later_release_is_told_in_the_common_version_to_upgrade_the_ring() -> None:

@@ -18,7 +18,6 @@ from p2p.extensions.calls.client.links import QUIET_S, PeerLinks
 from p2p.extensions.calls.peer.channel import Received, Sent
 from p2p.messages.calls import ChannelClosed, Packet, ToClient, ToPeer
 from p2p.messages.questions import AskMembers, MembersAre, Refused
-from p2p.messages.roles import Role
 from p2p.process.system import Wakeup
 from p2p.transport.interface import LinkEnded, LinkFailed
 from p2p.transport.keys import KeySet
@@ -137,7 +136,7 @@ class LinkConnection(Client, Generic[Sent, Received]):
     def _frames(self) -> Iterator[tuple[str, object]]:
         for arrival in self._transport.receive(ANSWERS_PER_TURN):
             try:
-                yield arrival.remote, self._gate.admit(arrival.frame, Role.PEER).message
+                yield arrival.remote, self._decoded(arrival.frame)
             except WireError as error:
                 self.trouble = f"{arrival.remote}: {error}"
 
