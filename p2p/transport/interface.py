@@ -69,8 +69,8 @@ class Connection:
 
     All frames from one connection refer to the same object. The receiver may store the sender's identity in
     `speaker` and read it again from that connection's `HungUp`, whose time it notes in `closed_at`. In
-    `is_foreign` it notes that the sender is a client of another release, and in `has_foreign_work` that it was
-    refused for that.
+    `is_foreign` it notes that the sender is a client of another release, and in `has_foreign_work` that it
+    was refused for that.
     """
 
     __slots__ = ("closed_at", "has_foreign_work", "is_foreign", "speaker")
