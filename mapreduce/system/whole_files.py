@@ -85,10 +85,10 @@ def link_or_move(
 
 
 @contextmanager
-def renamed(path: str) -> Iterator[str]:
+def renamed(path: str, temporary: str = "") -> Iterator[str]:
     """Yield the path of a temporary file, which replaces `path` if the block succeeds."""
     # A short name, since the target's own may already have the maximum length.
-    temporary = os.path.join(os.path.dirname(path), f".{os.urandom(8).hex()}.tmp")
+    temporary = temporary or os.path.join(os.path.dirname(path), f".{os.urandom(8).hex()}.tmp")
     try:
         yield temporary
         os.replace(temporary, path)

@@ -29,6 +29,7 @@ from unittest.mock import patch
 import ringreduce as rr
 from xxhash import xxh3_128_digest
 
+from mapreduce.errors import InputError
 from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.local_tables import LocalTable
 from mapreduce.records.outputs.partial_output import replace_files
@@ -185,18 +186,30 @@ def _found(way: Way, output: Path) -> str:
     """Return "old", "new" or "unfinished", or else what is wrong."""
     LocalTable(str(output)).complete_all()  # as the next job does
     if (output / "_SUCCESS").exists():
-        with rr.session(inline=True):
-            rows = sorted((row["id"], row["version"]) for row in rr.read_json(str(output)).collect())
-        for version in ("old", "new"):
-            if rows == [(number, version) for number in range(way.rows)]:
-                return version
-        return f"_SUCCESS beside {len(rows)} rows of {sorted({version for _, version in rows})}"
+        return _read(way, output)
     if not way.is_piecemeal:
         return "the old output is gone" if way.replaces else "unfinished"
     files = [*output.glob("in/*"), *output.glob("part-*")]
     if not all(file.read_bytes() for file in files):
         return "an empty file"
-    return "unfinished" if files or not way.replaces else "the old files are gone"
+    if not way.replaces:
+        return "unfinished"
+    return _read(way, output) if files else "the old files are gone"
+
+
+def _read(way: Way, output: Path) -> str:
+    """Return "old" or "new" for all rows of that version, "unfinished" for a refusal, or what is wrong."""
+    try:
+        with rr.session(inline=True):
+            rows = sorted((row["id"], row["version"]) for row in rr.read_json(str(output)).collect())
+    except InputError:
+        if (output / "_SUCCESS").exists():
+            raise
+        return "unfinished"
+    for version in ("old", "new"):
+        if rows == [(number, version) for number in range(way.rows)]:
+            return version
+    return f"{len(rows)} rows of {sorted({version for _, version in rows})}"
 
 
 def _check(name: str, folder: Path) -> bool:

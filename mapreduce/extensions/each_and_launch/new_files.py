@@ -1,8 +1,7 @@
 """Puts the files that commands of `each` create without `{out}` among the user's own.
 
 A file is written under a hidden name, and then linked to its own. So it appears whole, and never replaces
-another, even one that is created at the same moment. The hidden name tells the host and the process, so that
-a later run can remove what a killed one has left.
+another, even one that is created at the same moment. A later run removes what a killed one has left.
 
 Shell: writes files.
 """
@@ -12,9 +11,6 @@ from __future__ import annotations
 import errno
 import filecmp
 import os
-import re
-import socket
-import zlib
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from functools import partial
@@ -23,6 +19,7 @@ from mapreduce.extensions.each_and_launch.command_rows import is_below
 from mapreduce.extensions.each_and_launch.templates import own_path
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.part_writing import writing
+from mapreduce.system.drafts import draft_in
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import link_or_move
 
@@ -50,8 +47,6 @@ class NewFiles:
     def __init__(self, local_inputs: Collection[str]) -> None:
         self.count = 0
         self._local_inputs = local_inputs
-        self._prefix = f".each-{zlib.crc32(os.fsencode(socket.gethostname())):08x}-"
-        self._swept_folders: set[str] = set()
         self._stored: list[str] = []
 
     def store(self, owner: str, name: str, pieces: Iterable[bytes], mode: int, time_ns: int) -> None:
@@ -88,10 +83,7 @@ class NewFiles:
     def _write(self, target: str, pieces: Iterable[bytes], mode: int, time_ns: int) -> None:
         folder = os.path.dirname(target) or "."
         os.makedirs(folder, exist_ok=True)
-        if folder not in self._swept_folders:
-            self._swept_folders.add(folder)
-            _remove_leftovers(folder, self._prefix)
-        hidden = os.path.join(folder, f"{self._prefix}{os.getpid()}-{os.urandom(8).hex()}")
+        hidden = draft_in(folder, "each")
         try:
             with open(hidden, "xb", opener=partial(os.open, mode=mode & 0o777)) as file:
                 file.writelines(pieces)
@@ -105,24 +97,6 @@ class NewFiles:
         finally:
             with suppress(FileNotFoundError):
                 os.unlink(hidden)
-
-
-def _remove_leftovers(folder: str, prefix: str) -> None:
-    """Remove the hidden files of this host's dead processes, as far as the folder allows."""
-    hidden_name = re.compile(re.escape(prefix) + r"(?P<pid>[0-9]{1,9})-[0-9a-f]{16}")
-    with suppress(OSError):
-        for name in os.listdir(folder):
-            found = hidden_name.fullmatch(name)
-            if found and not _is_running(int(found["pid"])):
-                os.unlink(os.path.join(folder, name))
-
-
-def _is_running(pid: int) -> bool:
-    try:
-        os.kill(pid, 0)
-    except OSError as error:
-        return error.errno != errno.ESRCH
-    return True
 
 
 def _not_stored(name: str, reason: str) -> NotStored:

@@ -22,6 +22,7 @@ from typing import NamedTuple
 from mapreduce.errors import InputError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import (
+    INCOMPLETE,
     Remark,
     Remarks,
     is_bookkeeping,
@@ -126,8 +127,21 @@ def _holds_empty_output(directory: str) -> bool:
 
 
 def _note_unfinished(files: list[LocalFile], prefix: str, remarks: Remarks) -> list[LocalFile]:
-    """Remark on the directories that a job has not finished writing; return the files."""
-    for folder in {file.path[: file.path.rfind("/") + 1] or "./" for file in files}:
+    """Remark on the directories that a job has not finished writing; return the files.
+
+    Raises:
+        InputError: one of them may hold files of two versions.
+    """
+    folders = {file.path[: file.path.rfind("/") + 1] or "./" for file in files}
+    around = {folder[: at + 1] for folder in folders for at, sign in enumerate(folder) if sign == "/"}
+    for folder in sorted(around):
+        if os.path.exists(folder + INCOMPLETE) and not os.path.exists(f"{folder}_SUCCESS"):
+            raise InputError(
+                f"{shown(prefix + folder)}: is incomplete, and may mix old and new files: a command is "
+                "writing it, or was stopped; wait, or repeat that command. To read it as it is, remove "
+                f"{shown(folder + INCOMPLETE)}"
+            )
+    for folder in folders:
         if os.path.exists(f"{folder}_temporary") and not os.path.exists(f"{folder}_SUCCESS"):
             remarks.add(Remark.UNFINISHED, shown(prefix + folder))
     return files

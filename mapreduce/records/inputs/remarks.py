@@ -30,11 +30,11 @@ __all__ = [
 # Files that Hadoop, Spark and this program write beside data, and macOS beside everything.  They hold no
 # records, so skipping them is not reported.
 JOURNAL = "_temporary.publishing"  # see `mapreduce.records.outputs.remote_outputs`
+INCOMPLETE = "_temporary.incomplete"  # see `mapreduce.records.outputs.incomplete_marks`
+_OWN_METADATA = r"_SUCCESS|_temporary(\.publishing|\.incomplete|\.[0-9a-f]{8,})?"
 _BOOKKEEPING = (
-    r"_SUCCESS|_temporary(\.publishing|\.[0-9a-f]{8,})?|_(started_|committed_(vacuum)?)\d+|_spark_metadata"
-    r"|\..*\.crc|\.DS_Store|\._.*"
+    rf"{_OWN_METADATA}|_(started_|committed_(vacuum)?)\d+|_spark_metadata|\..*\.crc|\.DS_Store|\._.*"
 )
-_OWN_METADATA = r"_SUCCESS|_temporary(\.publishing|\.[0-9a-f]{8,})?"
 _TABLE_LOG = re.compile(r"(^|/)(_delta_log|\.hoodie)(/|\W*$)")
 
 

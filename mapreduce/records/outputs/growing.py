@@ -16,16 +16,19 @@ command works again after Ctrl-C.
 1  write a file into the staging folder                  the next run removes that folder
 2  once: write `_temporary`, remove `_SUCCESS`           the old results are whole, and still listed
 3  append the file's name to `_temporary`                the next run ignores a name without a file
-4  rename the file to its final name                     it is whole and listed
+4  give the file its final name                          it is whole and listed
 5  at the end: remove the old results that are left      as after 3
 6  rename `_temporary` to `_SUCCESS`                     the output is complete
 =  ====================================================  ==============================================
 
-A lock on the directory tells a running writer from a killed one.
+A lock on the directory tells a running writer from a killed one. If a complete output is being replaced,
+readers refuse the directory from step 2 on (`mapreduce.records.outputs.incomplete_marks`).
 
 Step 2 is synced at once. The new files are synced together: before step 5, or when the run stops. A file
 cannot wait for that if it replaces a result, or is appended, since a repeat would keep it even if it were
-empty. It is synced before step 4.
+empty. It is synced before step 4. Any other file keeps its name in the staging folder until the run ends.
+A power cut may lose step 3 and keep step 4, since names reach the disk before bytes. The next run then knows
+the file by that second name.
 
 Shell: writes, locks and removes files.
 """
@@ -46,14 +49,15 @@ from typing import Self
 
 from mapreduce.errors import OutputError
 from mapreduce.records.inputs.names import shown
-from mapreduce.records.inputs.remarks import is_of_finder
+from mapreduce.records.inputs.remarks import INCOMPLETE, is_of_finder
+from mapreduce.records.outputs.incomplete_marks import mark_incomplete, unmark_incomplete
 from mapreduce.records.outputs.listed_files import names_listed
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, OutputDirectory, folders_of
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.output_syncs import sync_output
-from mapreduce.system.whole_files import entries_below
+from mapreduce.system.whole_files import entries_below, link_or_move
 
 __all__ = ["GrowingDirectory"]
 
@@ -87,6 +91,7 @@ class GrowingDirectory:
         self._appends = appends
         self._inputs = inputs
         self._old_lines: dict[str, bytes] = {}  # those of `by_key` also hold the key
+        self._unlisted: list[str] = []  # a power cut has lost their lines
         self._numbers = count()
         self._has_begun = False
         self._cleanup = ExitStack()
@@ -98,8 +103,9 @@ class GrowingDirectory:
             try:
                 self._create(cleanup)
                 self._lock(cleanup)
-                self._remove_staging()
                 self._read_listing()
+                self._restore_lost_lines()
+                self._remove_staging()
                 self._check_contents()
             except OSError as error:
                 raise self._refusal(f"cannot be used: {error.strerror}") from None
@@ -170,7 +176,10 @@ class GrowingDirectory:
                 if name not in self.old and target.exists():  # the file system may ignore case
                     raise self._refusal(f"{shown(name)} is written twice")
                 target.parent.mkdir(parents=True, exist_ok=True)
-                path.rename(target)
+                if replaced or self._appends:
+                    path.rename(target)
+                else:
+                    link_or_move(str(path), str(target))
                 self.old.discard(name)
                 self.new.add(name)
 
@@ -207,6 +216,7 @@ class GrowingDirectory:
             self._remove_staging()
             (self._root / TEMPORARY).rename(self._root / SUCCESS)
             self._sync([SUCCESS])
+            unmark_incomplete([self._root])
 
     def _create(self, cleanup: ExitStack) -> None:
         for folder in reversed([self._root, *self._root.parents]):
@@ -240,9 +250,30 @@ class GrowingDirectory:
                 self._old_lines |= dict.fromkeys(names_listed(line), line + b"\n")
                 if not line:
                     completed = set(self._old_lines)
+        if completed is not None:
+            self._unlisted = [name for name in self._still_staged() if name not in self._old_lines]
+            self._old_lines |= {name: _line(name) for name in self._unlisted}
         self.old = set(filter(self._is_file_inside, self._old_lines))
         if completed is not None:
             self.provisional = self.old - completed
+
+    def _still_staged(self) -> list[str]:
+        """Return the results that have a second name in the staging folder."""
+        staging = self._root / STAGING
+        staged = [(staging / name).lstat() for name in names_in(str(staging))]
+        inodes = {(status.st_dev, status.st_ino) for status in staged if status.st_nlink > 1}
+        if not inodes:
+            return []
+        names = [name for name in entries_below(str(self._root)) if not name.startswith(TEMPORARY)]
+        found = {name: (self._root / name).lstat() for name in names}
+        return [name for name, status in found.items() if (status.st_dev, status.st_ino) in inodes]
+
+    def _restore_lost_lines(self) -> None:
+        if self._unlisted:
+            is_cut = not (self._root / TEMPORARY).read_bytes().endswith(b"\n")
+            with open(self._root / TEMPORARY, "ab") as listing:
+                listing.writelines([b"\n" if is_cut else b"", *map(_line, self._unlisted)])
+            self._sync([TEMPORARY])
 
     def _is_file_inside(self, name: str) -> bool:
         return os.path.isfile(self._root / name) and self._is_inside(name)
@@ -260,7 +291,7 @@ class GrowingDirectory:
             raise self._refusal(
                 "the output directory is not empty; use --append to add to it, or --overwrite to replace it"
             )
-        known = {SUCCESS, TEMPORARY, *self.old, *folders_of(self._old_lines)}
+        known = {SUCCESS, TEMPORARY, INCOMPLETE, *self.old, *folders_of(self._old_lines)}
         for path in self._root.rglob("*"):
             name = str(path.relative_to(self._root))
             if name not in known and not (is_of_finder(name) and path.is_file()):
@@ -273,6 +304,8 @@ class GrowingDirectory:
             self._remove_empty(folders_of(self._old_lines.keys() - self.old))
             completed = self._lines_of(self.old - self.provisional)
             self._write_listing([*completed, b"\n", *self._lines_of(self.provisional)])
+            if completed and not self._appends:
+                mark_incomplete([self._root])
             (self._root / SUCCESS).unlink(missing_ok=True)
             self._sync([SUCCESS])
             self._has_begun = True

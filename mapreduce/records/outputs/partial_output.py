@@ -19,6 +19,7 @@ from pathlib import Path
 
 from mapreduce.errors import OutputError
 from mapreduce.records.inputs.remarks import is_of_finder
+from mapreduce.records.outputs.incomplete_marks import mark_incomplete, unmark_incomplete
 from mapreduce.records.outputs.named_files import NamedFiles
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY
 from mapreduce.system.output_syncs import sync_output, write_synced
@@ -68,6 +69,7 @@ def replace_files(
         new = {stamp for stamp in _stamps(arrived) if stamp[0] != SUCCESS}
         mark = json.dumps({"job": job, "files": sorted(old | new)})
         write_synced(os.path.join(directory, PARTIAL), mark.encode())  # first, in case we are interrupted
+        mark_incomplete([Path(directory)])
         names = {name for name, _, _ in new}
         for name in {name for name, _, _ in old} - names:
             Path(directory, name).unlink()
@@ -77,6 +79,7 @@ def replace_files(
             Path(directory, name).parent.mkdir(parents=True, exist_ok=True)
             Path(arrived, name).replace(Path(directory, name))
         sync_output(Path(directory, name) for name, _, _ in old | new)
+        unmark_incomplete([Path(directory)])
         if is_result:
             Path(directory, PARTIAL).unlink()
             Path(arrived, SUCCESS).replace(Path(directory, SUCCESS))

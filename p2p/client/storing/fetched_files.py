@@ -1,6 +1,7 @@
 """Writes the files that `get` fetches. Each gets its name only when all of it is on the disk.
 
-Whole files wait under hidden names, so that many are synced together.
+Whole files wait under hidden names, so that many are synced together. The next `get` removes those that a
+killed one has left.
 
 Shell: writes, syncs and renames files.
 """
@@ -14,6 +15,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import BinaryIO, Self
 
 from mapreduce.errors import UsageError
+from mapreduce.system.drafts import draft_in
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import renamed
 
@@ -65,7 +67,7 @@ class FetchedFiles:
                     yield file
                 return
             target = os.path.realpath(path) if os.path.islink(path) else path
-            hidden = rename.enter_context(renamed(target))
+            hidden = rename.enter_context(renamed(target, draft_in(os.path.dirname(target), "get")))
             with open(hidden, "wb") as file:
                 if mode is not None:
                     with suppress(OSError):  # some file systems have no modes

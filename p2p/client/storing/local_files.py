@@ -14,6 +14,8 @@ from mapreduce.errors import InputError, UsageError
 from mapreduce.records.inputs.names import is_ring, ring_name
 from mapreduce.records.inputs.remarks import Remark, Remarks, is_table_log, refuse_half_published
 from mapreduce.records.inputs.split_planning import InputSource, expand
+from mapreduce.records.outputs.incomplete_marks import unmark_incomplete
+from mapreduce.records.outputs.part_writing import writing
 from p2p.client.file_reading import FileLost
 from p2p.client.storing.fetched_files import FetchedFiles, whole_file
 from p2p.client.storing.surplus_parts import find_surplus, remove_surplus
@@ -134,7 +136,11 @@ def fetch_below(
     surplus = find_surplus(directory, prefix, paths)
     if surplus.files and not overwrites:
         refuse_existing(str(surplus.files[0]))
+    for output in surplus.outputs:
+        directory_for(str(output / "_SUCCESS"))
     remove_surplus(surplus, markers)
+    listed = {row.name: row.file for row in rows}
+    is_plain_output = f"{prefix}_SUCCESS" in listed.keys() - parts.keys()
     for are_markers in (False, True):
         some = [pair for pair in zip(rows, paths, strict=True) if (pair[1] in markers) == are_markers]
         contents = _read_ahead(client, [row for row, _ in some])
@@ -148,10 +154,10 @@ def fetch_below(
                     else:
                         file.write(content)
                         on_progress(len(content))
-    listed = {row.name: row.file for row in rows}
-    is_plain_output = f"{prefix}_SUCCESS" in listed.keys() - parts.keys()
-    if is_plain_output and {row.name: row.file for row in client.files(prefix)} != listed:
-        raise InputError(f"{prefix}: this output was replaced while it was fetched; fetch it again")
+        if is_plain_output and {row.name: row.file for row in client.files(prefix)} != listed:
+            raise InputError(f"{prefix}: this output was replaced while it was fetched; fetch it again")
+    with writing(directory):
+        unmark_incomplete(surplus.outputs)
 
 
 def _read_ahead(client: FileClient, rows: Sequence[FileRow]) -> Iterator[bytes | None]:

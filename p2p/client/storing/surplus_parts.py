@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from mapreduce.errors import UsageError
 from mapreduce.records.inputs.value_folders import is_value_folder
+from mapreduce.records.outputs.incomplete_marks import mark_incomplete
 from mapreduce.records.outputs.listed_files import names_listed
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.output_syncs import sync_output
@@ -29,10 +30,15 @@ _SUCCESS = "_SUCCESS"
 
 
 class Surplus(NamedTuple):
-    """The files and the folders that an earlier fetch has left, and the ring lacks."""
+    """The files and the folders that an earlier fetch has left, and the ring lacks.
+
+    Attributes:
+        outputs: These folders get the files of an output, or of a table.
+    """
 
     files: list[Path]
     folders: list[Path]
+    outputs: set[Path]
 
 
 def find_surplus(directory: str, prefix: str, paths: Collection[str]) -> Surplus:
@@ -45,7 +51,7 @@ def find_surplus(directory: str, prefix: str, paths: Collection[str]) -> Surplus
     listed_folders = {above for path in listed for above in path.parents}
     for folder in {path.parent for path in fetched if is_part(path.name)}:
         outputs.update(_levels_of_table(folder, root, prefix))
-    surplus = Surplus([], [])
+    surplus = Surplus([], [], outputs)
     for folder in sorted(folders & (outputs | listed_folders)):
         for path in sorted(_entries(folder) - fetched - folders):
             if path.is_dir():
@@ -79,19 +85,20 @@ def _entries(folder: Path) -> set[Path]:
 
 
 def remove_surplus(surplus: Surplus, markers: Collection[str]) -> None:
-    """Remove these `_SUCCESS` files, move the surplus files to the trash, and warn of the folders.
+    """Mark the outputs as incomplete, remove these `_SUCCESS` files, and move the surplus files to the trash.
 
     Raises:
         UsageError: the trash cannot take a file, and nothing has changed; or a file cannot be removed.
     """
     try:
         undoing = _save(surplus.files) if surplus.files else ""
+        mark_incomplete(surplus.outputs)
         for paths in ([*filter(os.path.isfile, markers)], [*map(str, surplus.files)]):
             for path in paths:
                 os.unlink(path)
             sync_output(paths)  # or a power cut could bring an old `_SUCCESS` back, beside other parts
     except OSError as error:
-        raise UsageError(f"an earlier fetch cannot be replaced: {error}; name another directory") from None
+        raise UsageError(f"the output cannot be written: {error}; name another directory") from None
     if surplus.files:
         files = f"{counted(len(surplus.files), 'file')} of an earlier fetch ({_shown(surplus.files)})"
         warn(f"moved {files} to the trash; to undo: {undoing}")

@@ -21,4 +21,4 @@ def test_an_interrupted_get_leaves_no_success(tmp_path: Path, was_complete: bool
     client = Mock(listed=list, read_packed=lambda _: {}, get=Mock(side_effect=[None, KeyboardInterrupt]))
     with pytest.raises(KeyboardInterrupt):
         fetch_below(client, "out/", rows, str(tmp_path))
-    assert [path.name for path in tmp_path.iterdir()] == ["part-00000"]
+    assert {path.name for path in tmp_path.iterdir()} == {"_temporary.incomplete", "part-00000"}
