@@ -19,6 +19,7 @@ STORED_NAMES = {
     ("mapreduce.packing.user_code.sentinels", "_named"): "mapreduce.packing.user_code.sentinels",
     ("mapreduce.readers.rows", "MissingColumn"): "mapreduce.records.readers.rows",
     ("mapreduce.readers.rows", "Row"): "mapreduce.records.readers.rows",
+    ("mapreduce.stored_by_name", "value_stored_by_name"): "mapreduce.engines.kept.versions.our_subclasses",
     ("mapreduce.tasks.division.tape_values", "_built"): "mapreduce.tasks.division.tape_values",
     ("mapreduce.tasks.division.tape_values", "_set_state"): "mapreduce.tasks.division.tape_values",
 }
@@ -41,19 +42,37 @@ STEP_FIELDS = [
     "limit",
     "max_attempts",
     "task_timeout_s",
+    "inputs",
     "gives_tables",
     "needs",
     "backups",
     "keep",
+    "pickles",
+    "other_rows",
+    "pieces",
     "initializer",
     "slices",
     "skips_damaged_files",
     "then",
     "sides",
     "only_measures",
+    "divisible",
+    "is_sliceable",
+    "whole_maps",
+    "whole_reduces",
+    "pieces_per_task",
+    "concurrency",
+    "width",
+    "piece_width",
+    "split_width",
+    "cuts",
+    "is_declared_by_run",
+    "empty_names",
+    "exact_rows",
     "may_merge",
+    "may_shrink",
 ]
-"""A step in a function's globals counts in its version by these fields of `PlannedStep`, in this order."""
+"""A step counts in a version by these fields of `PlannedStep`, in this order."""
 
 _AS_STORED = {(today, name): stored for (stored, name), today in STORED_NAMES.items()}
 

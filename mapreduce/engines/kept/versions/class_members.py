@@ -14,6 +14,7 @@ from functools import cached_property, partial, partialmethod, singledispatchmet
 from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import Any
 
+from mapreduce.engines.kept.versions.our_subclasses import counted_fields, counted_metadata
 from mapreduce.packing.user_code.state.definitions import closed_values, is_own, module_of
 
 __all__ = ["classes_of_rows", "members_of_rows", "written_members"]
@@ -52,7 +53,7 @@ def written_members(
     if "__dataclass_fields__" in attributes:
         options = kind.__dataclass_params__
         found["__options__"] = options.eq, options.order, options.frozen, options.repr
-        found["__fields__"] = list(map(_field, kind.__dataclass_fields__.values()))
+        found["__fields__"] = [_field(kind, one) for one in counted_fields(kind).values()]
     if "__pydantic_decorators__" in attributes:
         declared = getattr(kind, "__pydantic_fields__", None) or kind.model_fields
         found["__fields__"] = dict(declared)
@@ -107,9 +108,9 @@ def _function_of(member: object) -> object:
     return member
 
 
-def _field(field: Any) -> tuple[object, ...]:
+def _field(kind: type, field: Any) -> tuple[object, ...]:
     defaults = [() if one is MISSING else (one,) for one in (field.default, field.default_factory)]
-    return field.name, defaults, field.init, field.repr, field.compare, dict(field.metadata)
+    return field.name, defaults, field.init, field.repr, field.compare, counted_metadata(kind, field)
 
 
 def _is_written_method(value: Any) -> bool:

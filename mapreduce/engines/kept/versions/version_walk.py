@@ -25,6 +25,7 @@ from typing import Any, Generic, get_origin
 from mapreduce.engines.kept.versions.class_members import classes_of_rows, members_of_rows, written_members
 from mapreduce.engines.kept.versions.imported_later import LaterImports
 from mapreduce.engines.kept.versions.installed_values import is_handle, lasting_content, shortest_name
+from mapreduce.engines.kept.versions.our_subclasses import counted_pickle, counted_values
 from mapreduce.engines.kept.versions.scratch_variables import Scratch
 from mapreduce.engines.kept.versions.syntax_trees import Function, function_text, tree_of
 from mapreduce.instances import Constructor
@@ -38,9 +39,8 @@ from mapreduce.packing.user_code.state.digests import Digests
 from mapreduce.packing.user_code.state.module_sources import is_edited
 from mapreduce.packing.user_code.state.reach import Walk, may_read_descriptions
 from mapreduce.packing.user_code.whose_code import names_of
-from mapreduce.planned import PlannedStep, planned_step
+from mapreduce.planned import PlannedStep
 from mapreduce.system.annotations import annotations_of
-from mapreduce.tasks.caching.stored_names import STEP_FIELDS
 
 __all__ = ["VersionWalk"]
 
@@ -255,8 +255,9 @@ class VersionWalk(Digests):
         elif is_handle(kind):
             self.put("handle", module_of(kind).partition(".")[0], kind.__name__)
         elif kind in (Step, PlannedStep):
-            step = planned_step(value)
-            self._all("Step", [Step, *(getattr(step, name) for name in STEP_FIELDS)])
+            self._all("Step", [Step, *(one for field, one in counted_values(value).items() if field.compare)])
+        elif (pickled := counted_pickle(value)) is not None:
+            self._all("pickled", (kind, *pickled, dict(getattr(value, "__dict__", ()))))
         elif kind is Constructor:
             self.follow(partial(value.func, *value.args, **value.keywords))
         elif kind is _lru_cache_wrapper:

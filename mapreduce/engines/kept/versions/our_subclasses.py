@@ -1,0 +1,89 @@
+"""How a user's subclass of a reader, `TotalOrder`, `Step` or `Job` counts in a version.
+
+Such a class inherits our fields, and its objects count by their pickles. Both are ours to change, but a
+version must stay. So they count in one fixed form, which stored versions were digested from.
+"""
+
+from __future__ import annotations
+
+from dataclasses import MISSING, Field, fields
+from typing import Any, Final
+
+from mapreduce.job import Step
+from mapreduce.packing.user_code.state.definitions import is_own, module_of
+from mapreduce.planned import PlannedStep
+from mapreduce.tasks.caching.stored_names import STEP_FIELDS
+
+__all__ = ["counted_fields", "counted_metadata", "counted_pickle", "counted_values"]
+
+_BASES: Final = [
+    "Csv",
+    "FixedLength",
+    "Job",
+    "Json",
+    "JsonLines",
+    "Pairs",
+    "Parquet",
+    "Step",
+    "Text",
+    "TotalOrder",
+    "Warc",
+    "WholeFile",
+]
+_IGNORABLE: Final = {"Csv": "all_columns", "Parquet": "known_types"}
+_PICKLE_FORMAT: Final = 2
+
+
+def value_stored_by_name() -> None:
+    """Only its name is used: the fixed form begins with it."""
+
+
+def _base(kind: type) -> str:
+    """Return the name of the class in `_BASES` that a class derives from; "" if there is none."""
+    ours = (one.__name__ for one in kind.__mro__ if module_of(one).startswith("mapreduce."))
+    return next((name for name in ours if name in _BASES), "")
+
+
+def counted_fields(kind: Any) -> dict[str, Field[Any]]:
+    """Return the fields and class variables of a dataclass. Those of a step include the planner's."""
+    declared: dict[str, Field[Any]] = kind.__dataclass_fields__
+    if not issubclass(kind, Step):
+        return declared
+    return {name: PlannedStep.__dataclass_fields__[name] for name in STEP_FIELDS} | declared
+
+
+def counted_metadata(kind: type, field: Field[Any]) -> dict[str, object]:
+    """Return the metadata of a field."""
+    return {"ignorable": True} if _IGNORABLE.get(_base(kind)) == field.name else dict(field.metadata)
+
+
+def counted_values(value: Any) -> dict[Field[Any], Any]:
+    """Return the value of each field. One that the object lacks has its default."""
+    kind = type(value)
+    class_variables = kind.__dataclass_fields__.keys() - {one.name for one in fields(kind)}
+    found = (one for name, one in counted_fields(kind).items() if name not in class_variables)
+    return {one: getattr(value, one.name, one.default) for one in found}
+
+
+def counted_pickle(value: Any) -> tuple[object, ...] | None:
+    """Return what counts as the pickle of such an object; None for others, and if its class says how."""
+    kind = type(value)
+    own = [vars(one) for one in kind.__mro__ if is_own(module_of(one))]
+    if not (own and _base(kind)) or any("__setstate__" in one or "__reduce_ex__" in one for one in own):
+        return None
+    values = counted_values(value)
+    changed = tuple(
+        f"_{field.name}_"
+        for field, one in values.items()
+        if field.compare
+        and counted_metadata(kind, field) != {"ignorable": True}
+        and not _is_default(field, one)
+    )
+    state = {f"_{field.name}_": one for field, one in values.items()}
+    return value_stored_by_name, (kind, _PICKLE_FORMAT, changed), state
+
+
+def _is_default(field: Field[Any], value: object) -> bool:
+    default = field.default if field.default_factory is MISSING else field.default_factory()
+    # Other types may compare in ways of their own, as arrays do.
+    return value is default or (type(value) is type(default) and bool(value == default))
