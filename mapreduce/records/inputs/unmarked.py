@@ -47,8 +47,8 @@ class LineEndCheck:
         if (b"\0" in data or b"\0" in before) and (found := re.search(_LINE_END, before + (data or b"."))):
             at = self._offset - len(before) + found.start()
             raise InputError(
-                f"{shown(self._name)}, byte {at:,}: a line end in UTF-16. If the whole file is UTF-16, pass "
-                'encoding="utf-16-le" (--encoding) or "utf-16-be". If only a part is, as after '
+                f"{shown(self._name)}, byte {at:,}: a line end in UTF-16. If the whole file is UTF-16, set "
+                "encoding=, as in --encoding utf-16-le or --encoding utf-16-be. If only a part is, as after "
                 "PowerShell's >>, save the file in one encoding"
             )
         stop = len(data) if stop is None else stop
@@ -71,7 +71,7 @@ def check_beginning(head: bytes, name: str, codec: str) -> None:
             f"{shown(name)}: not valid {codec} (no byte order mark); choose the byte order, as in "
             f"--encoding {codec}-le, or leave the encoding out if it is UTF-8"
         )
-    if b"\0" not in head or len(head) < 4 or len(head) % 2 or bytes(8) in head or not _is_bytewise(codec):
+    if b"\0" not in head or len(head) < 4 or len(head) % 2 or bytes(8) in head:
         return
     high_bytes = {
         "utf-32-le": head[2::4] + head[3::4],
@@ -81,10 +81,15 @@ def check_beginning(head: bytes, name: str, codec: str) -> None:
     }
     for wide, high in high_bytes.items():
         small = high.translate(None, _NO_HIGH_BYTES)
-        if 4 * len(small) > 3 * len(high) and 16 * high.count(0) > len(high):
+        if 4 * len(small) <= 3 * len(high) or 16 * high.count(0) <= len(high):
+            continue
+        if wide == codec:
+            return
+        # Only a line end contradicts another wide codec: in the other byte order, it is no character.
+        if _is_bytewise(codec) or "\n" in head.decode(wide, "ignore"):
             raise InputError(
                 f"{shown(name)}: looks like {wide[:6].upper()} without a byte order mark; "
-                f'pass encoding="{wide}" (--encoding {wide}), or save it as UTF-8'
+                f"set encoding=, as in --encoding {wide}, or save it as UTF-8"
             )
 
 

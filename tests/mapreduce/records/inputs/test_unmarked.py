@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gzip
+from itertools import permutations
 from pathlib import Path
 
 import pytest
@@ -24,7 +25,7 @@ def test_every_reader_refuses_lines_in_utf_16_wherever_they_stand(
     (tmp_path / name).write_bytes(gzip.compress(data) if name == "a.gz" else data)
     message = refusal(tmp_path / name, reader)
     assert "UTF-16" in message
-    assert 'encoding="utf-16-le"' in message
+    assert "encoding=, as in --encoding utf-16-le" in message
 
 
 @pytest.mark.parametrize("reader", [Text(), Text(delimiter="\n")], ids=["lines", "delimited"])
@@ -85,3 +86,19 @@ def test_records_that_end_with_zero_bytes_may_look_like_utf_16(tmp_path: Path) -
     (tmp_path / "a").write_bytes(b"a\0b\0\n\0c\0")
     for encoding in ("utf-8", "gbk"):
         assert read(tmp_path / "a", Text(encoding, delimiter="\0")) == ["a", "b", "\n", "c"]
+
+
+@pytest.mark.parametrize("reader", [Text, Json, WholeFile, lambda named: Csv(encoding=named)], ids=range(4))
+@pytest.mark.parametrize(("stored", "named"), permutations([*WIDE, "utf-32-le", "utf-32-be"], 2))
+def test_lines_in_another_width_or_byte_order_than_the_named_one_are_refused(
+    tmp_path: Path, reader, stored: str, named: str
+) -> None:
+    (tmp_path / "a").write_bytes("123\n456\n".encode(stored))
+    assert f"--encoding {stored}" in refusal(tmp_path / "a", reader(named))
+
+
+@pytest.mark.parametrize("codec", WIDE)
+def test_named_text_stays_although_its_low_bytes_are_zero(tmp_path: Path, codec: str) -> None:
+    text = "\u3000" * 20 + "\u4e00"
+    (tmp_path / "a").write_bytes(f"{text}\n".encode(codec))
+    assert read(tmp_path / "a", Text(codec)) == [text]
