@@ -215,6 +215,7 @@ class Swarm(Ring):
         resubmission = Resubmission(options, tell, None if callable(parts) else parts)
         draft = resubmission.draft
         draft.is_followed = True
+        draft.is_inner = LAUNCH_VARIABLE in os.environ and not options["job_id"]
         try:
             with (
                 self._runs.patient(),

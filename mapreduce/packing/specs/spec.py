@@ -399,7 +399,8 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         caches: Tasks log results for these. Their tables are among `side_inputs`; see `p2p.client.caches`.
         cache_versions: The job accepts only the results of these versions. It is empty if any may count.
         lists_failure: If it fails, it stays listed until a client has seen that; see `p2p.traces.history`.
-        is_inner: A script or pool reads the result itself, so it does not wait for good.
+        is_inner: A script or pool reads the result itself, so it does not wait for good. It is None if
+            the plan does not say; see `p2p.jobs.results.waiting`.
         runs_once: Neither of two peers continues the job alone; see `p2p.jobs.recovery.pair_rules`.
         input_contents: If the user chose the job's id, this digest covers the contents of all inputs; see
             `p2p.client.sending.input_contents`.
@@ -439,7 +440,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     lists_failure: bool = False
     runs_once: bool = False
     input_contents: Hex = ""
-    is_inner: bool = False
+    is_inner: bool | None = None
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")

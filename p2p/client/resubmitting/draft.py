@@ -82,6 +82,7 @@ class Draft:
         uploads: These ring files were put for that job alone.
         blobs: That job reads these blobs.
         is_followed: A `Resubmission` follows each job to its end, so the job's blobs may arrive after it.
+        is_inner: A launched script waits for the result, and no other client will.
         upload: It sends the blobs that arrive after the job.
         mapped: It knows which of their blocks the job no longer needs.
         own_paths: These files of the user are sent with the job's code.
@@ -107,6 +108,7 @@ class Draft:
     uploads: Sequence[str] = ()
     blobs: Sequence[Blob] = ()
     is_followed: bool = False
+    is_inner: bool = False
     upload: Upload | None = None
     mapped: MappedInput | None = None
     own_paths: Sequence[str] = ()

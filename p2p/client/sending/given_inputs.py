@@ -324,7 +324,9 @@ class GivenInputs:
         if self.peers is not None:
             sources = self.peers.planned(sources)
         spec = spec_of(job, code, sources, self._options, self.side_inputs)
-        spec = replace(spec, plan=with_retention(spec.plan, job, self._options))
+        spec = replace(
+            spec, plan=with_retention(spec.plan, job, self._options, is_inner=self._draft.is_inner)
+        )
         if self.ring is not None:
             spec = self.ring.anchored(spec)
         if self.peers is not None:

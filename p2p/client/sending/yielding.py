@@ -18,7 +18,9 @@ from p2p.client.resubmitting.rules import why_only_once
 __all__ = ["may_yield", "with_retention"]
 
 
-def with_retention(plan: JobPlan, job: PlannedJob, options: SubmitOptions) -> JobPlan:
+def with_retention(
+    plan: JobPlan, job: PlannedJob, options: SubmitOptions, *, is_inner: bool = False
+) -> JobPlan:
     """Return the plan with the fields that say how long its result stays."""
     awaits_reader = options["ttl_s"] is None and not plan.is_carrier
     return replace(
@@ -26,7 +28,7 @@ def with_retention(plan: JobPlan, job: PlannedJob, options: SubmitOptions) -> Jo
         may_yield=may_yield(job, options),
         awaits_reader=awaits_reader,
         lists_failure=awaits_reader,
-        is_inner=is_owned(),
+        is_inner=is_inner or is_owned(),
     )
 
 

@@ -7,6 +7,7 @@ Pure: no clock, socket, file or process.
 
 from __future__ import annotations
 
+import re
 from typing import Final
 
 from mapreduce.packing.specs.spec import JobPlan
@@ -16,14 +17,15 @@ from mapreduce.reports.traces.session_names import session_job_in
 __all__ = ["FOR_GOOD_S", "is_inner", "stays_until_fetched"]
 
 FOR_GOOD_S: Final = 100 * 365 * 86400.0  # messages carry only finite times
-LAST_LEVEL_WITHOUT_INNER: Final = 33  # release 0.14
+_OF_LAUNCH: Final = re.compile(r", launch [0-9a-f]{12}$")  # see `p2p.client.sending.launched`
 
 
 def is_inner(plan: JobPlan) -> bool:
     """Whether a script or pool has submitted the job, to read the result itself."""
-    if plan.level <= LAST_LEVEL_WITHOUT_INNER and session_job_in(plan.name) is not None:
-        return True
-    return plan.is_inner
+    if plan.is_inner is not None:
+        return plan.is_inner
+    is_of_launch = plan.reuse is not None and _OF_LAUNCH.search(plan.name) is not None
+    return is_of_launch or session_job_in(plan.name) is not None
 
 
 def stays_until_fetched(plan: JobPlan) -> bool:
