@@ -4,7 +4,7 @@ Theory
 ------
 Such a result may be the only copy of a night's work, so it never expires and never yields. An *inner* result,
 which a script reads itself, waits for at most `MAX_TTL_S`. Every peer with a result's record may release it,
-for all peers (`p2p.answers.releases`).
+for all peers (`p2p.answers.releases`). The saved files of a failed or cancelled script count as its result.
 
 =========  ===========================================  ======================================================
 state      event                                        action, next state
@@ -14,7 +14,7 @@ waiting    an hour has passed, and it is inner          offer it to the store as
 any        `MAX_TTL_S` has passed                       remove its variables and inputs
 waiting    a review, and it has parts of other jobs     ask all peers to keep those jobs (`KeepParts`)
 fetched    an hour and its time to live have passed     release it; with kept steps, it expires as they do
-fetched    this peer restarts                           fetched, if it is marked; otherwise waiting
+fetched    this peer restarts                           fetched at the marked time, if any; otherwise waiting
 =========  ===========================================  ======================================================
 
 *Safety.* Only a fetch shortens the stay, so a lost message or a crash merely keeps a result for longer. A
@@ -93,7 +93,7 @@ class UnfetchedResults(JobPart):
     def largest(self) -> tuple[tuple[str, int, str], ...]:
         """Return the id, the bytes here and the name of the largest results that only a user can free."""
         rows = (
-            (job, self._store.job_bytes(job), plan.name)
+            (job, self._store.job_bytes(job) + self._lifetimes.saved_bytes(job), plan.name)
             for job, plan, _ in self._results()
             if stays_until_fetched(plan) and not self.is_fetched(job)
         )
@@ -119,16 +119,25 @@ class UnfetchedResults(JobPart):
         self._stripped.discard(job)
 
     def _results(self) -> Iterator[tuple[str, JobPlan, float]]:
-        """Yield the id, the plan and the end, in ring time, of each job that has a result."""
+        """Yield the id, the plan and the end, in ring time, of each job that has a result or saved files."""
         for job in sorted(self._store.jobs):
             row = self._records.row(job)
-            if row is not None and row.state is JobStatus.COMMITTED and (plan := self._table.plan(job)):
+            if row is None or (plan := self._table.plan(job)) is None:
+                continue
+            if row.state is JobStatus.COMMITTED or self._lifetimes.saved_bytes(job):
                 yield job, plan, row.ended_at_s
 
     def _note_fetch(self, job: str, plan: JobPlan, now: float) -> None:
         self._fetched_at[job] = now
         if stays_until_fetched(plan):
             self._lifetimes.note_fetch(job, _hour_s(plan), now)
+
+    def _recall_fetch(self, job: str, plan: JobPlan, now: float) -> None:
+        """A restart must not begin the hour again: a peer that never runs so long would release nothing."""
+        if (fetched_at_s := self._lifetimes.leases.fetched_at_s(job)) is None:
+            self._note_fetch(job, plan, now)
+        else:
+            self._fetched_at[job] = self._context.clock.moment(fetched_at_s)
 
     def _review(self, now: float) -> None:
         old = []
@@ -148,13 +157,13 @@ class UnfetchedResults(JobPart):
 
     def _review_fetched(self, job: str, plan: JobPlan, ended_at_s: float, now: float) -> None:
         if job not in self._fetched_at:
-            self._note_fetch(job, plan, now)
+            self._recall_fetch(job, plan, now)
         if StageGraph(plan).kept_stages:
             self._lifetimes.leave_to_kept_steps(job)
             return
         has_lived = self._context.clock.at(now) >= ended_at_s + plan.ttl_s
         is_due = has_lived and now >= self._fetched_at[job] + _hour_s(plan)
-        if is_due and not self._outputs.is_pending(job, now):
+        if is_due and not self._outputs.is_pending(job, now) and not self._lifetimes.saved_bytes(job):
             self._to_announce[job] = Released(job=job, gives_up_output=True, ended_at_s=ended_at_s)
 
     def _keep_reused_parts(self, job: str, plan: JobPlan) -> None:

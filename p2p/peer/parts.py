@@ -49,6 +49,7 @@ from p2p.files.blobs.table_copies import TableCopies
 from p2p.files.job_room import JobRoom
 from p2p.files.listings import Listings
 from p2p.files.name_files import NameFiles
+from p2p.files.saved_files import saved_bytes
 from p2p.files.service import RingFiles
 from p2p.files.split_holders import locate_splits
 from p2p.files.task_inputs import RingInputs
@@ -262,6 +263,7 @@ class EngineParts:
         self.results.on_result = self.outputs.take
         self.results.is_output_pending = self.outputs.is_pending
         self.lifetimes.is_needed = self.results.is_needed
+        self.lifetimes.saved_bytes = lambda job: saved_bytes(self.ring_files.catalogue, job)
         self.job_room = JobRoom(table, store)
         self.extent_copies = ExtentCopies(context, store, self.arrivals, blocks)
         self.table_copies = TableCopies(

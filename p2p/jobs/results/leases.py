@@ -3,9 +3,9 @@
 A lease is a hint that each peer keeps by itself. A peer that misses one drops its copy early, and the result
 replicator of another peer restores it. If all miss it, the parts are computed again.
 
-It is stored as an empty segment whose attempt is the lease's end, in seconds of ring time, so that it
+It is stored as a segment whose attempt is the lease's end, in seconds of ring time, so that it
 survives a restart and goes with the job. A lease that ended at `WAIVED_AT_S` marks a spare result, and one
-that ended at `FETCHED_AT_S` a result that no longer waits for its reader.
+that ended at `FETCHED_AT_S` a result that no longer waits for its reader; it holds the time of the fetch.
 
 Reads and writes segments.
 """
@@ -16,6 +16,7 @@ from contextlib import suppress
 from typing import Final
 
 from mapreduce.packing.specs.bounds import MAX_STEPS
+from p2p.storage.segments import DamagedSegment
 from p2p.storage.store import Store
 
 __all__ = ["LEASE_STAGE", "Leases"]
@@ -47,11 +48,11 @@ class Leases:
         """Have a job stay for at least `keep_s`."""
         self._asked_at_s[job] = now_s
         if self.end_s(job) < now_s + keep_s:
-            was_fetched = self.is_fetched(job)
+            fetched_at_s = self.fetched_at_s(job)
             self._store.drop(job, (LEASE_STAGE,))
             self._put(job, int(now_s + SLACK * keep_s) + 1)
-            if was_fetched:
-                self.note_fetch(job)
+            if fetched_at_s is not None:
+                self.note_fetch(job, fetched_at_s)
 
     def waive(self, job: str) -> None:
         """Record that a job's result is spare."""
@@ -62,9 +63,16 @@ class Leases:
         """Whether `waive` was called for a job, also before a restart."""
         return self._store.holds(job, LEASE_STAGE, WAIVED_AT_S)
 
-    def note_fetch(self, job: str) -> None:
-        """Record that a job's result was fetched."""
-        self._put(job, FETCHED_AT_S)
+    def note_fetch(self, job: str, now_s: float) -> None:
+        """Record when a job's result was first fetched."""
+        self._put(job, FETCHED_AT_S, b"%d" % now_s)
+
+    def fetched_at_s(self, job: str) -> float | None:
+        """Return the time that `note_fetch` has recorded, if any."""
+        with suppress(DamagedSegment, OSError, ValueError):
+            if located := self._store.find(job, LEASE_STAGE, FETCHED_AT_S):
+                return float(self._store.read(located))
+        return None
 
     def is_fetched(self, job: str) -> bool:
         """Whether `note_fetch` was called for a job, also before a restart."""
@@ -74,7 +82,7 @@ class Leases:
         """A job has expired."""
         self._asked_at_s.pop(job, None)
 
-    def _put(self, job: str, end_s: int) -> None:
+    def _put(self, job: str, end_s: int, data: bytes = b"") -> None:
         if not self._store.holds(job, LEASE_STAGE, end_s):
             with suppress(OSError):  # a full disk
-                self._store.put(job, LEASE_STAGE, 0, end_s, b"", waits=False)
+                self._store.put(job, LEASE_STAGE, 0, end_s, data, waits=False)

@@ -36,6 +36,8 @@ client may remove it earlier.
 it is released. Nor does a job of whose parts it consists. Other peers may have to say so (`hold`), so the
 kept steps that a peer finds at its start stay for at least `HELD_S`.
 
+*A script with saved files* that have no expiry stays as long as they do, since only its job leads to them.
+
 *An expired job that is still needed* stays, for at most another `ORPHAN_S`: its ring output is due, or an
 unfinished job reads its kept steps.
 
@@ -129,6 +131,7 @@ class JobLifetimes:
         remains: It must be set before `start` is called.
         is_needed: It takes an ended job and the time, and returns whether the job's parts must outlast its
             time to live.
+        saved_bytes: It returns the size of a script's saved files that have no expiry.
     """
 
     remains: Remains = field(init=False)
@@ -156,6 +159,7 @@ class JobLifetimes:
         self.leases = Leases(self._store)
         self._removals = Deadlines()
         self.is_needed: Callable[[str, float], bool] = lambda _job, _now: False
+        self.saved_bytes: Callable[[str], int] = lambda _job: 0
         self._overdue_since: dict[str, float] = {}
 
     def start(self, now: float) -> None:
@@ -255,7 +259,7 @@ class JobLifetimes:
 
     def note_fetch(self, job: str, keep_s: float, now: float) -> None:
         """Record that a result which stays until it is fetched is needed for only `keep_s` more."""
-        self.leases.note_fetch(job)
+        self.leases.note_fetch(job, self._context.clock.at(now))
         if self.is_left_to_kept_steps(job):
             self.lease(job, keep_s, now)
             self.leave_to_kept_steps(job)
@@ -409,6 +413,9 @@ class JobLifetimes:
                 self._expiry[job] = self._context.clock.moment(lease_s)
                 continue
             if self.is_needed(job, now) and now < self._overdue_since.setdefault(job, now) + ORPHAN_S:
+                self._expiry[job] = now + NEEDED_AGAIN_S
+                continue
+            if self.saved_bytes(job):
                 self._expiry[job] = now + NEEDED_AGAIN_S
                 continue
             if now < self._found_until.get(job, -inf) and _keeps_steps(self._table.plan(job)):

@@ -23,9 +23,9 @@ from mapreduce.packing.specs.spec import (
     RingOutput,
 )
 from mapreduce.plan import LAUNCH_STEP
-from membership.features import LEVEL
 from p2p.answers.releases import JobReleases
 from p2p.answers.unfetched import UnfetchedResults
+from p2p.client.sending.launched import mark_of
 from p2p.core.table import JobTable
 from p2p.files.history import marks_of
 from p2p.files.outputs import promise_of
@@ -47,7 +47,7 @@ YEAR_S = 365 * DAY_S
 JOB, OTHER = "f" * 32, "1" * 32
 ENDED_AT_S = 100.0
 SECRET, INPUT = b"KEY=made-up-secret\0", b"a private input"
-WAITING = replace(plan(), awaits_reader=True, lists_failure=True, level=LEVEL)
+WAITING = replace(plan(), awaits_reader=True, lists_failure=True, is_inner=False)
 KEEPING = replace(WAITING, steps=(replace(WAITING.steps[0], keep=True),), reuse=Reuse(), ttl_s=7 * DAY_S)
 FETCH = Released(job=JOB, is_spare=True, stays=True)
 
@@ -71,7 +71,8 @@ class Peer:
         context: Any = Fake(
             clock=self.clock, member_ids=lambda: {"a"}, send=lambda _node, message: self.sent.append(message)
         )
-        records = MagicMock(row=lambda _job: Fake(state=JobStatus.COMMITTED, ended_at_s=ENDED_AT_S))
+        self.state = JobStatus.COMMITTED
+        records = MagicMock(row=lambda _job: Fake(state=self.state, ended_at_s=ENDED_AT_S))
         files: Any = Fake(catalogue=Fake(known=lambda _name: self.entry))
         self.table = table = JobTable(self.store)
         queue = MagicMock(guard=lambda _subject, work, now: work(now))
@@ -139,11 +140,19 @@ def test_an_unfetched_result_outlasts_the_time_that_its_leader_has_announced(tmp
         ({"name": "launch train.py", "steps": (replace(WAITING.steps[0], name=LAUNCH_STEP),)}, False),
         ({}, False),
         ({"lists_failure": True, "name": "count.py [0123abcd] #2, line 14"}, False),
+        (
+            {
+                "lists_failure": True,
+                "name": "count" + mark_of(JOB),
+                "reuse": Reuse(),
+            },
+            False,
+        ),
     ],
-    ids=["submitted", "chosen id", "detached", "launched with --ttl", "--ttl", "of a session"],
+    ids=["submitted", "chosen id", "detached", "launched with --ttl", "--ttl", "of a session", "of a launch"],
 )
 def test_the_results_that_release_0_14_has_stored_stay_too(fields: dict[str, Any], stays: bool) -> None:
-    assert stays_until_fetched(replace(plan(), level=33, **fields)) is stays
+    assert stays_until_fetched(replace(plan(), **fields)) is stays
 
 
 def test_a_result_with_a_chosen_time_to_live_expires_but_never_yields(tmp_path: Path) -> None:
@@ -180,9 +189,32 @@ def test_a_fetched_result_of_a_script_stays_for_its_week(tmp_path: Path) -> None
 
 def test_a_fetch_is_remembered_after_a_restart(tmp_path: Path) -> None:
     Peer(tmp_path, {JOB: WAITING}).releases.hear(FETCH, HOUR_S)
-    peer = Peer(tmp_path, now=DAY_S)
-    assert peer.has_result_at(DAY_S)
-    assert not peer.has_result_at(DAY_S + HOUR_S)
+    assert Peer(tmp_path, now=1.9 * HOUR_S).has_result_at(1.9 * HOUR_S)
+    assert not Peer(tmp_path, now=2 * HOUR_S).has_result_at(2 * HOUR_S)
+
+
+def test_a_name_does_not_make_a_job_inner_whose_plan_says_that_it_is_not() -> None:
+    assert stays_until_fetched(replace(WAITING, name="count.py [0123abcd] #2, line 14"))
+
+
+@pytest.mark.parametrize("state", [JobStatus.FAILED, JobStatus.CANCELLED])
+def test_a_script_without_a_result_stays_as_long_as_its_saved_files(tmp_path: Path, state: JobStatus) -> None:
+    peer = Peer(tmp_path, {JOB: WAITING})
+    peer.state = state
+    peer.lifetimes.record_arrived(JOB, ENDED_AT_S)
+    peer.lifetimes.saved_bytes = lambda _job: 10**9
+    assert peer.has_result_at(YEAR_S)
+    assert SECRET not in stored_bytes(tmp_path)
+    assert [(job, size_bytes > 10**9) for job, size_bytes, _ in peer.results.largest()] == [(JOB, True)]
+    peer.lifetimes.saved_bytes = lambda _job: 0
+    assert not peer.has_result_at(YEAR_S + HOUR_S)
+
+
+def test_a_fetched_script_stays_while_it_has_saved_files_to_remove(tmp_path: Path) -> None:
+    peer = Peer(tmp_path, {JOB: WAITING})
+    peer.lifetimes.saved_bytes = lambda _job: 1
+    peer.releases.hear(FETCH, 0.0)
+    assert peer.has_result_at(YEAR_S)
 
 
 def test_seeing_that_a_script_has_failed_does_not_fetch_its_result(tmp_path: Path) -> None:

@@ -57,7 +57,7 @@ from p2p.client.sending.launched import mark_of
 from p2p.errors import PeerError
 from p2p.extensions.each_and_launch.cli.detached_result import deliver_detached
 from p2p.extensions.each_and_launch.cli.launch_files import deliver_partial, write_files
-from p2p.extensions.each_and_launch.client.fetching import remove_saved
+from p2p.extensions.each_and_launch.client.fetching import await_last_save, remove_saved
 from p2p.extensions.each_and_launch.client.matching import matches_of
 from p2p.extensions.each_and_launch.client.saver import Saver
 from p2p.messages.roles import Role
@@ -150,7 +150,7 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     private = tuple(name for name, path in originals.items() if _is_private(path))
     _warn_of_links(originals)
     replicas = given["replicas"] or DEFAULT_REPLICAS
-    saver = partial(Saver, replicas=replicas, ttl_s=max(given["ttl"] or 0.0, DEFAULT_KEEP_TTL_S))
+    saver = partial(Saver, replicas=replicas, ttl_s=given["ttl"] and max(given["ttl"], DEFAULT_KEEP_TTL_S))
     step = PlannedStep(
         mapper=Script(
             job=job_id,
@@ -277,7 +277,7 @@ def deliver(handle: JobHandle, options: FollowOptions, shown: ScriptOutput) -> i
     rows = shown.unseen(row for _, row in handle.result()._pairs())
     deliver_rows = deliver_detached if is_detached(handle.status()) else _deliver_launched
     exit_code = deliver_rows(handle.id, rows, options, partial(note_fetch, handle, handle.status()))
-    with suppress(PeerError):  # then they end with their time to live
+    with suppress(PeerError):  # then they stay until `rm`
         remove_leftovers(handle.client, handle.id)
     return exit_code
 
@@ -313,6 +313,8 @@ def remove_leftovers(client: JobClient, job: str) -> None:
     """Remove what a launch has stored for its next life."""
     _remove_kept(client, job)
     with FileClient.beside(client) as files:
+        if client.view(job).state is not JobStatus.COMMITTED:
+            await_last_save(files, job)
         remove_saved(files, job)
 
 

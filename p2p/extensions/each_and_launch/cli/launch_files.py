@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from contextlib import suppress
 
 import click
 
@@ -15,7 +16,7 @@ from p2p.cli.jobs.following import FollowOptions
 from p2p.client.files import FileClient
 from p2p.client.jobs import JobHandle
 from p2p.errors import PeerError
-from p2p.extensions.each_and_launch.client.fetching import files_of, latest_snapshot, pinned
+from p2p.extensions.each_and_launch.client.fetching import files_of, latest_snapshot, let_expire, pinned
 
 __all__ = ["deliver_partial", "write_files"]
 
@@ -45,6 +46,9 @@ def deliver_partial(handle: JobHandle, options: FollowOptions, *, is_running: bo
             with pinned(client, handle.id, snapshot):
                 files = files_of(client, snapshot)
                 replace_files(directory, handle.id, files, is_result=False, overwrite=options.overwrite)
+            if not is_running:
+                with suppress(PeerError):  # then they stay
+                    let_expire(client, handle.id)
     except (JobError, PeerError, OSError) as error:
         warn(f"the script's files were not fetched: {error}; try  {command}")
     else:

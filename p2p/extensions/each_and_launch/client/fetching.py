@@ -21,6 +21,7 @@ from p2p.extensions.each_and_launch.client.detached.findings import MISSES_NAME
 from p2p.extensions.each_and_launch.client.elsewhere import name_in_output
 from p2p.extensions.each_and_launch.client.saver import put_signal
 from p2p.extensions.each_and_launch.client.snapshots import (
+    SPARE_TTL_S,
     BaleReader,
     LaunchSnapshot,
     Saved,
@@ -28,7 +29,7 @@ from p2p.extensions.each_and_launch.client.snapshots import (
     folder_of,
 )
 
-__all__ = ["files_of", "latest_snapshot", "pinned", "remove_saved"]
+__all__ = ["await_last_save", "files_of", "latest_snapshot", "let_expire", "pinned", "remove_saved"]
 
 SILENCE_S = 12.0  # several pulses of a life that saves
 POLL_S = 0.2
@@ -47,6 +48,11 @@ def latest_snapshot(client: FileClient, job: str, *, is_running: bool) -> Launch
         when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(snapshot.taken_at_s))
         warn(f"the script's peer has not sent all its latest files; these are the ones saved by {when}")
     return snapshot
+
+
+def await_last_save(client: FileClient, job: str) -> None:
+    """Wait while the peer of a script that has failed or was cancelled still saves its files."""
+    _awaited(client, job, lambda snapshot: snapshot.is_last)
 
 
 def _ask(client: FileClient, job: str) -> int:
@@ -121,6 +127,16 @@ def _by_name(snapshot: LaunchSnapshot) -> dict[str, Saved]:
             if target in files:
                 files[name] = files[target]
     return files
+
+
+def let_expire(client: FileClient, job: str) -> None:
+    """Give an expiry to the saved files of a script that has ended, once they are fetched."""
+    for row in client.files(folder_of(job)):
+        if not row.expires_at_s:
+            now = time.time()
+            client.link(
+                replace(client.file(row.name), made_at_s=now, expires_at_s=now + SPARE_TTL_S), row.name
+            )
 
 
 def remove_saved(client: FileClient, job: str) -> None:

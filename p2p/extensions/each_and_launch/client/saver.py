@@ -100,7 +100,7 @@ class Saver:
         staging: str,
         share: Sequence[str],
         replicas: int,
-        ttl_s: float,
+        ttl_s: float | None,
         watched: Sequence[str] = (os.curdir,),
         project: str = "",
     ) -> None:

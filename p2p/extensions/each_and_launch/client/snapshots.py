@@ -20,6 +20,9 @@ save       puts new bales under names that no index uses; replaces     the same
 ones. Its successor has an index before its script starts, and has its own names for all bales. Blocks stay
 while any name does.
 
+Without `--ttl` the names have no expiry until a client has fetched the files, and the script's job stays as
+long (`p2p.jobs.results.lifetimes`).
+
 The ring remembers a removed name for days, so the numbers of bales are used again. An index holds the entries
 of its bales, so a reader never takes a newer bale for an older one.
 """
@@ -45,6 +48,7 @@ from p2p.files.catalogue import LAUNCHES
 from p2p.messages.entries import Entry
 
 __all__ = [
+    "SPARE_TTL_S",
     "BaleReader",
     "LaunchSnapshot",
     "Saved",
@@ -57,7 +61,8 @@ __all__ = [
 FORMAT = 1
 BALE_BYTES = 4 << 20
 SMALL_BYTES = 1 << 20  # smaller files share a bale, and a bale with fewer live bytes is merged into the next
-RENEW_AFTER_S = 86400.0  # names expire, but a script may run for longer
+RENEW_AFTER_S = 86400.0  # names may expire, but a script may run for longer
+SPARE_TTL_S = 8 * 86400.0  # of a snapshot that is no only copy
 
 
 class Saved(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -144,14 +149,16 @@ class BaleReader:
 class SnapshotWriter:
     """Writes the snapshots of one life. After a `PeerError`, the call may be repeated."""
 
-    def __init__(self, client: FileClient, job: str, life: int, *, replicas: int, ttl_s: float) -> None:
+    def __init__(
+        self, client: FileClient, job: str, life: int, *, replicas: int, ttl_s: float | None
+    ) -> None:
         self.latest = LaunchSnapshot()
         self._client = client
         self._job = job
         self._life = life
         self._folder = f"{folder_of(job)}{life}/"
         self._replicas = replicas
-        self._ttl_s = ttl_s + RENEW_AFTER_S
+        self._ttl_s = None if ttl_s is None else ttl_s + RENEW_AFTER_S
         self._bales: dict[str, Entry] = {}  # of the snapshot that is being written
         self._indexed: set[str] = set()  # names that the stored index may use: a failed put may have won
         self._free_names: Iterator[str] = iter(())
@@ -231,12 +238,12 @@ class SnapshotWriter:
                 members = []
 
     def _put_bale(self, source: BinaryIO, members: list[Saved]) -> list[Saved]:
-        entry = self._put(source, next(self._free_names))
+        entry = self._put(source, next(self._free_names), self._ttl_s)
         self._bales[entry.file] = entry
         return [replace(file, bale=entry.file) for file in members]
 
-    def _put(self, source: BinaryIO, name: str) -> Entry:
-        entry, _ = self._client.put(source, name, replicas=self._replicas, replaces=True, ttl_s=self._ttl_s)
+    def _put(self, source: BinaryIO, name: str, ttl_s: float | None) -> Entry:
+        entry, _ = self._client.put(source, name, replicas=self._replicas, replaces=True, ttl_s=ttl_s)
         return entry
 
     def _owned(self, bale: Entry) -> Entry:
@@ -244,7 +251,8 @@ class SnapshotWriter:
         now = time.time()
         if bale.name.startswith(self._folder) and now - bale.made_at_s < RENEW_AFTER_S / 2:
             return bale
-        renewed = replace(bale, name=next(self._free_names), made_at_s=now, expires_at_s=now + self._ttl_s)
+        expires_at_s = 0.0 if self._ttl_s is None else now + self._ttl_s
+        renewed = replace(bale, name=next(self._free_names), made_at_s=now, expires_at_s=expires_at_s)
         self._client.link(renewed, renewed.name)
         return renewed
 
@@ -256,7 +264,9 @@ class SnapshotWriter:
         index = f"{self._folder}index"
         names = {index, *(bale.name for bale in self._bales.values())}
         self._indexed |= names
-        self._put(io.BytesIO(msgpack.encode(snapshot)), index)
+        # An index without bales is no reason to keep the script's job for good.
+        ttl_s = self._ttl_s if self._bales else self._ttl_s or SPARE_TTL_S
+        self._put(io.BytesIO(msgpack.encode(snapshot)), index, ttl_s)
         self._indexed = names
         self.latest = snapshot
         for row in self._client.files(folder_of(self._job)):

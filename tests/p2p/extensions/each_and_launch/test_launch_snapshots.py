@@ -21,7 +21,7 @@ from mapreduce.system.whole_files import entries_below
 from p2p.client.files import FileClient, FileLost
 from p2p.errors import NoPeerReached
 from p2p.extensions.each_and_launch.client import snapshots
-from p2p.extensions.each_and_launch.client.fetching import files_of, pinned
+from p2p.extensions.each_and_launch.client.fetching import files_of, let_expire, pinned
 from p2p.extensions.each_and_launch.client.snapshots import BaleReader, LaunchSnapshot, SnapshotWriter
 from p2p.extensions.each_and_launch.client.tracking import Tracker
 from p2p.messages.entries import Entry
@@ -48,10 +48,11 @@ class Ring:
         self.names[entry.name] = entry
         self._may_fail()
 
-    def put(self, source: BinaryIO, name: str, *, ttl_s: float, **_: Any) -> tuple[Entry, int]:
+    def put(self, source: BinaryIO, name: str, *, ttl_s: float | None, **_: Any) -> tuple[Entry, int]:
         now = time.time()
         file = f"{len(self.contents):040}"
-        entry = Entry(name=name, version=0, file=file, block_bytes=7, made_at_s=now, expires_at_s=now + ttl_s)
+        end_s = 0.0 if ttl_s is None else now + ttl_s
+        entry = Entry(name=name, version=0, file=file, block_bytes=7, made_at_s=now, expires_at_s=end_s)
         source.seek(0)
         self.contents[file] = source.read()
         self._name(entry)
@@ -67,7 +68,10 @@ class Ring:
 
     def files(self, prefix: str) -> list[Entry]:
         named = [entry for entry in self.names.values() if entry.name.startswith(prefix)]
-        return [entry for entry in named if entry.expires_at_s > time.time()]
+        return [entry for entry in named if not 0 < entry.expires_at_s <= time.time()]
+
+    def file(self, name: str) -> Entry:
+        return self.names[name]
 
     def read(self, name: str) -> bytes:
         return self.contents[self.names[name].file]
@@ -81,7 +85,7 @@ class Ring:
 class Life:
     """Begins with the input `given`, and shares its whole directory."""
 
-    def __init__(self, ring: Ring, top: Path, number: int) -> None:
+    def __init__(self, ring: Ring, top: Path, number: int, ttl_s: float | None = 7 * 86400) -> None:
         self.client = cast("FileClient", ring)
         self.root = top / f"life-{number}"
         self.staging = top / f"staging-{number}"
@@ -90,7 +94,7 @@ class Life:
         self.write(given="input")
         self.tracker = Tracker(self.root, ["."], self.staging, is_shared=True)
         ring.trackers.append(self.tracker)
-        self.writer = SnapshotWriter(self.client, "job", number, replicas=2, ttl_s=7 * 86400)
+        self.writer = SnapshotWriter(self.client, "job", number, replicas=2, ttl_s=ttl_s)
         found = self.writer.inherit()
         self.tracker.restore(found.files, BaleReader(self.client, found.bales))
 
@@ -269,3 +273,24 @@ def test_a_stored_snapshot_calls_its_bales_packs() -> None:
     snapshot = LaunchSnapshot(files=(snapshots.Saved(path=b"a", kind="file", bale="ab"),))
     stored = msgpack.decode(msgpack.encode(snapshot))
     assert (stored["files"][0]["pack"], stored["packs"]) == ("ab", {})
+
+
+def test_saved_files_expire_only_once_they_are_fetched(
+    ring: Ring, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Life(ring, tmp_path, 1, ttl_s=None).save(model="weights")
+    now = time.time() + 365 * 86400
+    monkeypatch.setattr(time, "time", lambda: now)
+    second = Life(ring, tmp_path, 2, ttl_s=None)
+    now += 365 * 86400
+    assert second.fetched(second.writer.latest) == {"model": b"weights"}
+    let_expire(second.client, "job")
+    now += 7 * 86400
+    assert second.fetched(second.writer.latest) == {"model": b"weights"}
+    now += 2 * 86400
+    assert not ring.files("")
+
+
+def test_a_script_that_has_saved_nothing_leaves_nothing_for_good(ring: Ring, tmp_path: Path) -> None:
+    Life(ring, tmp_path, 1, ttl_s=None).save()
+    assert all(entry.expires_at_s for entry in ring.files(""))
