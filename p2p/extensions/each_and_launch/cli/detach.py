@@ -25,7 +25,7 @@ from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import of_file, variables_of
-from mapreduce.plan import DEFAULT_KEEP_TTL_S, DEFAULT_REPLICAS, LAUNCH_STEP
+from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_STEP
 from mapreduce.planned import PlannedStep
 from mapreduce.system.exclusions import Exclusions
 from mapreduce.system.machine_variables import Exempt, is_exempt
@@ -241,7 +241,7 @@ def _script(
     saver = partial(
         Saver,
         replicas=replicas or DEFAULT_REPLICAS,
-        ttl_s=DEFAULT_KEEP_TTL_S,
+        ttl_s=None,
         watched=plan.seen.places,
         project=plan.seen.project_name,
     )
