@@ -2,9 +2,10 @@
 
 Theory
 ------
-It hides the values of `--env`, the credentials of URLs, and secrets: the values of parameters and variables
-whose names mark one (`secret_names`). Each process masks with what it has anyway (`own_secrets`). A peer
-lacks its client's variables, so it is told the secrets that the job holds (`packing.specs.spec_secrets`).
+It hides the values of `--env`, the credentials of URLs, bearer tokens, and secrets: the values of parameters
+and variables whose names mark one (`secret_names`). Each process masks with what it has anyway
+(`own_secrets`, `frame_secrets`). A peer lacks its client's variables, so it is told the secrets that the job
+holds (`packing.specs.spec_secrets`).
 
 A program's own results must stay exact. So a call's exception and standard output lose only the values of
 `--env`, as their user has asked.
@@ -20,7 +21,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from itertools import groupby, islice
+from itertools import islice
 from typing import Any
 
 from mapreduce.system.secret_names import holds_secret, is_marked, looks_issued
@@ -39,6 +40,7 @@ MOST_ITEMS = 1_024
 # Before the host there may be user:password, for web servers a token alone; for abfs it is a container.
 _LOGIN = r"(https?://|://[^/@:\s]*:)([^/\s]*)@"
 _QUERY = r"(?i)([?&][^=&#?\s]*(?:signature|credential|token|secret|password|passwd|key|sig|auth)=)([^&#\s]+)"
+_BEARER = r"(Bearer )((?=[^\s\d]{0,64}\d)[\w.~+/=-]{16,})"
 _SETTING_IN_QUERY = r"(?i)[?&](?:(?:sort|group|partition|primary)[-_]?)?key=[a-z_]{1,11}\W*"
 
 
@@ -62,17 +64,24 @@ class _Values:
 
     def hide(self, text: str, spans: Sequence[tuple[int, int]] = ()) -> str:
         """Hide the values and these spans. In two passes, the first would spoil what the second looks for."""
-        if not self.may_be_in(text):
-            return _without_spans(text, spans)
-        is_hidden = [False] * len(text)
-        for start, end in spans:
-            is_hidden[start:end] = [True] * (end - start)
-        for length in self._lengths:
-            for at in range(len(text) - length + 1):
-                if text[at : at + length] in self.pieces:
-                    is_hidden[at : at + length] = [True] * length
-        runs = groupby(range(len(text)), is_hidden.__getitem__)
-        return "".join(MASK if hides else "".join(text[at] for at in run) for hides, run in runs)
+        found = [
+            (at, at + length)
+            for at in self._starts(text)
+            for length in self._lengths
+            if text[at : at + length] in self.pieces
+        ]
+        return _without_spans(text, sorted([*spans, *found]))
+
+    def _starts(self, text: str) -> Iterable[int]:
+        """Return the places at which a piece may begin: at a block, or shortly before one."""
+        if len(self._blocks) > FEW_BLOCKS:
+            return range(len(text))
+        starts: set[int] = set()
+        for block in self._blocks:
+            at = -1
+            while (at := text.find(block, at + 1)) >= 0:
+                starts.update(range(max(0, at - BLOCK_CHARS), at + 1))
+        return starts
 
 
 class Mask:
@@ -85,7 +94,8 @@ class Mask:
 
     def __init__(self, variables: Iterable[str] = (), secrets: Iterable[Any] = ()) -> None:
         of_variables = list(variables)
-        of_secrets = [text for secret in secrets for text in _texts(secret)]
+        of_secrets = {text for secret in secrets for text in _texts(secret)}
+        of_secrets |= {quoted for text in of_secrets for quoted in _in_urls(text)}
         self._variables = _Values(of_variables)
         self._secrets = _Values(of_secrets)
         self._all = _Values([*of_variables, *of_secrets])
@@ -138,6 +148,8 @@ def _credential_spans(text: str, *, spares_settings: bool) -> list[tuple[int, in
     found: list[re.Match[str]] = []
     if "@" in text and "://" in text:
         found += re.finditer(_LOGIN, text)
+    if "Bearer " in text:
+        found += re.finditer(_BEARER, text)
     if "=" in text and ("?" in text or "&" in text):
         queries = re.finditer(_QUERY, text)
         found += (one for one in queries if not (spares_settings and re.fullmatch(_SETTING_IN_QUERY, one[0])))
@@ -148,7 +160,7 @@ def _without_spans(text: str, spans: Sequence[tuple[int, int]]) -> str:
     kept = []
     at = 0
     for start, end in spans:
-        if start >= at:
+        if start > at or not kept:
             kept.append(text[at:start])
         at = max(at, end)
     return MASK.join([*kept, text[at:]])
@@ -207,6 +219,16 @@ def _spellings(item: Any) -> list[str]:
 def _forms(text: str) -> list[str]:
     """Return a text as it is, as `repr` quotes it, and on one line."""
     return [form for form in (text, repr(text)[1:-1], " ".join(text.split())) if len(form) >= LEAST_CHARS]
+
+
+def _in_urls(text: str) -> set[str]:
+    """Return a text as URLs quote it. `urllib.parse` is slow to import."""
+    quoted = re.sub(r"[^a-zA-Z0-9_.~-]+", _percent_encoded, text if len(text) >= LEAST_CHARS else "")
+    return {quoted, quoted.replace("%20", "+"), quoted.replace("%2F", "/")}
+
+
+def _percent_encoded(found: re.Match[str]) -> str:
+    return "".join(f"%{byte:02X}" for byte in found[0].encode(errors="replace"))
 
 
 def _within(value: Any, hide: Callable[[str], str], levels: int = 8) -> Any:

@@ -7,24 +7,28 @@ from __future__ import annotations
 
 import os
 import sys
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import lru_cache
 from itertools import pairwise
 
+from mapreduce.system.frame_secrets import secrets_at
 from mapreduce.system.masks import MOST_CHARS, MOST_ITEMS, Mask, secrets_among
 from mapreduce.system.secret_names import holds_secret, looks_issued
 
-__all__ = ["hidden", "hiding", "own_mask", "own_secrets"]
+__all__ = ["hidden", "hiding", "note_secrets", "own_mask", "own_secrets"]
 
 _SCRIPTS = ("__main__", "__ringreduce_job__")
 
 _blocks_of_hiding: list[tuple[tuple[str, ...], tuple[str, ...]]] = []
+_noted: deque[str] = deque(maxlen=16)
 
 
 def own_secrets() -> list[str]:
-    """Return the secrets of this process: in its variables, its arguments and its script's globals."""
+    """Return the secrets of this process: in its variables, its arguments, its script, and from `hiding`."""
     found = secrets_among(os.environ)
+    found += (secret for _, secrets in list(_blocks_of_hiding) for secret in secrets)
     arguments = [word for word in sys.argv if isinstance(word, str)]
     for word, following in pairwise([*arguments[1 : MOST_ITEMS + 1], ""]):
         name, equals, value = word.partition("=")
@@ -50,19 +54,22 @@ def hiding(variables: Iterable[str] = (), secrets: Iterable[str] = ()) -> Iterat
         _blocks_of_hiding.remove(block)
 
 
+def note_secrets(error: BaseException) -> None:
+    """Let `own_mask` hide the secrets in an error's frames, which are about to be cleared."""
+    _noted.extend(set(secrets_at(error)).difference(_noted.copy()))
+
+
 def own_mask(variables: Mapping[str, str] | None = None, secrets: Iterable[str] = ()) -> Mask:
     """Return the mask of this process's secrets, and of a job's `--env` and secrets."""
     values = list((variables or {}).values())
-    found = [*own_secrets(), *secrets_among(variables or {}), *secrets]
-    for more_values, more_secrets in list(_blocks_of_hiding):
-        values += more_values
-        found += more_secrets
+    found = [*own_secrets(), *secrets_among(variables or {}), *secrets, *_noted.copy()]
+    values += (value for more, _ in list(_blocks_of_hiding) for value in more)
     return _mask_of(frozenset(values), frozenset(found))
 
 
-def hidden(text: str) -> str:
-    """Return a text as `own_mask` leaves it."""
-    return own_mask().text(text)
+def hidden(text: str, error: BaseException | None = None) -> str:
+    """Return a text as `own_mask` leaves it. If it describes an error, hide the secrets in its frames too."""
+    return own_mask(secrets=() if error is None else secrets_at(error)).text(text)
 
 
 @lru_cache(maxsize=8)

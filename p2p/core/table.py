@@ -6,11 +6,13 @@ cached as long as its job.  One record is usually read several times in a row, s
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.packing.specs.spec import JobPlan
+from mapreduce.packing.specs.spec_secrets import secrets_of
 from membership.consensus.register import Record
 from membership.view import NodeId
 from p2p.bounds import Recent
@@ -77,6 +79,12 @@ class JobTable:
                 return None
             self._plans[job] = plan
         return plan
+
+    def secrets(self, job: str) -> Iterator[str]:
+        """Yield the secrets that a job's spec lists, if it is here and can be read."""
+        if located := self._store.find(job, SPEC_STAGE, SPEC_ATTEMPT):
+            with suppress(DamagedSegment, OSError, NewerFormat, MalformedFrame):
+                yield from secrets_of(unpack_spec(self._store.read(located)))
 
     def stored_jobs(self) -> Iterable[str]:
         """Return the ids under which anything is stored here."""

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from mapreduce.plan import SCRIPT_EXIT_COUNTER
 from mapreduce.reports.traces.head import MAX_TRACEBACK_CHARS, Head
 from mapreduce.reports.traces.journal import MAX_FAILURE_CHARS
-from mapreduce.system.masks import without_credentials
+from mapreduce.system.own_secrets import own_mask
 from membership.features import RELEASE
 from p2p.messages.jobs import JobView
 
@@ -21,7 +21,7 @@ _TOTALS = (
 )
 
 
-def head_of(view: JobView) -> Head:
+def head_of(view: JobView, secrets: Iterable[str] = ()) -> Head:
     """Return the head of a job, running or finished, with the versions of this process."""
     has_ended = view.state.is_final
     summary = {
@@ -40,7 +40,7 @@ def head_of(view: JobView) -> Head:
         summary=summary,
         stages=[(*stage.name.partition(" ")[::2], stage.done, stage.total) for stage in view.stages],
         events=[(event.at_s, event.kind, event.node, event.text) for event in view.events],
-        counters=_without_credentials(view.counters),
+        counters=_masked(view.counters, secrets),
         versions={"ringreduce": RELEASE, "python": sys.version.split()[0]},
         traceback=view.failure.details[-MAX_TRACEBACK_CHARS:] if view.failure is not None else "",
     )
@@ -61,9 +61,12 @@ def _failure_text(view: JobView) -> str | None:
     return None
 
 
-def _without_credentials(counters: Mapping[str, int]) -> dict[str, int]:
-    """A counter's name may quote a URL."""
+def _masked(counters: Mapping[str, int], secrets: Iterable[str]) -> dict[str, int]:
+    """A counter's name may quote an error. This reads `secrets` only if there is a counter."""
+    if not counters:
+        return {}
+    mask = own_mask(secrets=secrets)
     shown: Counter[str] = Counter()
     for name, count in counters.items():
-        shown[without_credentials(name)] += count
+        shown[mask.text(name)] += count
     return dict(shown)

@@ -74,6 +74,9 @@ from mapreduce.plan import (
 )
 from mapreduce.records.inputs.names import shown
 from mapreduce.system.excerpts import WholeLines, last_drawn
+from mapreduce.system.key_file_secrets import secrets_in_file
+from mapreduce.system.key_files import is_key_name
+from mapreduce.system.masks import Mask
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.sharing.paths import VARIABLE as SHARE_VARIABLE
 from mapreduce.tasks.temporary import script_start
@@ -121,6 +124,7 @@ class Script:
         times_ns: It says when each file and folder of the inputs was last modified.
         private: Only their owner may read these files and folders of the inputs.
         share: The next life finds these paths as this one left them.
+        secrets: The script gets these anyway. Its standard error is stored without them.
         saver: This pickled function makes the `FileSaver`.
     """
 
@@ -134,6 +138,7 @@ class Script:
     times_ns: tuple[tuple[str, int], ...] = ()
     private: tuple[str, ...] = field(default=(), compare=False)
     share: tuple[str, ...] = ()
+    secrets: tuple[str, ...] = field(default=(), compare=False, repr=False)
     saver: bytes = field(kw_only=True, compare=False)
 
     def __call__(self, _item: Any) -> Iterator[tuple[None, Any]]:
@@ -142,10 +147,15 @@ class Script:
                 life = _held.enter_context(task.lock("life"))
                 break
             time.sleep(1.0)
-        mask = own_mask({name: os.environ.get(name, "") for name in self.variables})  # `attach` lacks them
+        mask = self._mask()  # `attach` lacks these values
         with _temporary_directory() as top, _temporary_directory() as staging:
             for row in _logged(self._rows(os.path.abspath(top), os.path.abspath(staging), life)):
                 yield None, ("stderr", mask.printed(row[1])) if row[0] == "stderr" else row
+
+    def _mask(self) -> Mask:
+        key_files = (task.side_file(name) for name in self.inputs if is_key_name(os.path.basename(name)))
+        secrets = [*self.secrets, *(secret for path in key_files for secret in secrets_in_file(path))]
+        return own_mask({name: os.environ.get(name, "") for name in self.variables}, secrets)
 
     def _restore_times_and_modes(self, here: str) -> None:
         """A peer stores all inputs as private. But one that the script changes returns with its mode."""

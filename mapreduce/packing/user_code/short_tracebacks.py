@@ -4,7 +4,8 @@ Under `ringreduce python` that is any error, since our frames surround its pools
 only an error of ours, or one that was raised from it.
 
 Python's own hook prints it, with its suggestions and colours. The exceptions are shortened only for that
-moment, so whoever catches or debugs one finds it whole.
+moment, so whoever catches or debugs one finds it whole. These errors, and those of a pool's calls, are also
+masked.
 
 Shell: replaces `sys.excepthook`, and prints.
 """
@@ -14,12 +15,15 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, redirect_stderr
+from io import StringIO
 from types import TracebackType
 
 from mapreduce.errors import RingreduceError, TaskFailed
 from mapreduce.packing.user_code.user_frames import begins_users, frames_of
 from mapreduce.system.our_files import MAPREDUCE_FOLDER, OUR_ROOT
+from mapreduce.system.own_secrets import hidden
+from mapreduce.system.plain_text import coloured_lines
 
 __all__ = ["keep_tracebacks", "print_error", "print_our_error", "shorten_our_errors", "shorten_tracebacks"]
 
@@ -51,6 +55,8 @@ def print_our_error(kind: type[BaseException], error: BaseException, trace: Trac
     is_ours = any(isinstance(one, RingreduceError) for one in _linked(error))
     if is_ours and not (_keeps_tracebacks or is_switched):
         print_error(kind, error, trace)
+    elif is_ours or any(type(one).__name__ == "RemoteTraceback" for one in _linked(error)):
+        _print_masked(kind, error, trace)
     else:
         sys.__excepthook__(kind, error, trace)
 
@@ -74,7 +80,18 @@ def print_error(kind: type[BaseException], error: BaseException, trace: Tracebac
             change(one, "__traceback__", _users_trace(one.__traceback__))
             if isinstance(one, RingreduceError):
                 _say_once(one, change)
-        sys.__excepthook__(kind, error, _users_trace(trace))
+        _print_masked(kind, error, _users_trace(trace))
+
+
+def _print_masked(kind: type[BaseException], error: BaseException, trace: TracebackType | None) -> None:
+    """A call's exception stays exact for the script, so it may hold secrets and control characters."""
+    with redirect_stderr(StringIO()) as printed:
+        sys.__excepthook__(kind, error, trace)
+    text = coloured_lines(hidden(printed.getvalue(), error))
+    if text == printed.getvalue() or sys.stderr is None:
+        sys.__excepthook__(kind, error, trace)  # now with its colours
+    else:
+        print(text, end="", file=sys.stderr, flush=True)
 
 
 def _linked(error: BaseException) -> Iterator[BaseException]:

@@ -24,7 +24,7 @@ def error_line(error: BaseException) -> str:
     """Return an error's class and message, masked and escaped, on one short line."""
     name = type(error).__name__[:MAX_NAME_CHARS]
     # Masked before it is cut, since the mask would miss the start of a secret.
-    message = one_line(lambda: hidden(str(error)[: MAX_MESSAGE_CHARS * 8]), MAX_MESSAGE_CHARS)
+    message = one_line(lambda: hidden(str(error)[: MAX_MESSAGE_CHARS * 8], error), MAX_MESSAGE_CHARS)
     return plain(": ".join(filter(None, (name, message))))
 
 

@@ -180,5 +180,5 @@ def _users_part(trace: TracebackType | None) -> TracebackType | None:
 
 
 def _format(error: BaseException, users: TracebackType | None) -> str:
-    lines = hidden(users_traceback(error, users)).splitlines()
+    lines = hidden(users_traceback(error, users), error).splitlines()
     return "\n".join(line[:MAX_LINE_CHARS] for line in lines) + "\n"

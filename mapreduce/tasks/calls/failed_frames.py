@@ -14,6 +14,8 @@ from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE, CO_GENERATOR
 from time import monotonic
 from traceback import walk_tb
 
+from mapreduce.system.own_secrets import note_secrets
+
 __all__ = ["clear_frames", "collect_cycles"]
 
 # A full collection takes long beside a large library. It may take so long at first, and this fraction of the
@@ -31,6 +33,7 @@ class _Collections:
 
 def clear_frames(error: BaseException) -> None:
     """Drop the variables of the calls that an error has ended. It can still be shown afterwards."""
+    note_secrets(error)
     pending: list[BaseException | None] = [error]
     seen: set[int] = set()
     while pending:

@@ -15,7 +15,7 @@ from urllib.request import urlopen
 
 import pytest
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.gate]
 
 MARK = "madeup"
 ESCAPE = "\x1b[2J"
@@ -55,8 +55,11 @@ if __name__ == "__main__":
     with rr.Pool(1, on="ring", env=["SENT"]) as pool:
         pool.apply_async(fail, [1]).wait()
 """,
+    ".env": "FILE_TOKEN=file-madeup\n",
     "script.py": """import os, sys
 print(sys.argv[1])
+if os.path.exists(".env"):
+    print(open(".env").read(), file=sys.stderr)
 sys.exit(f"{sys.argv[1]} {os.environ['SENT']} /v1?token=query-made{'up'}")
 """,
 }
@@ -137,9 +140,11 @@ def test_secrets_of_six_kinds_reach_no_log_history_report_or_dashboard(site: Sit
         assert done.stdout == (f"{key}\n" if {"each", "launch"} & set(words) else "")
         texts[" ".join(words)] = done.stderr
 
-    detached = site.python(*cli, "python", "--detach", "--env=SENT", "--share=.", "script.py", key, **CLIENT)
-    attached = site.python(*cli, "attach", detached.stdout.strip(), **CLIENT)
+    sent = "--env=SENT", "--share=.", "--share=.env"
+    detached = site.python(*cli, "python", "--detach", *sent, "script.py", key, **CLIENT)
+    attached = site.python(*cli, "attach", detached.stdout.strip())
     assert attached.stdout == f"{key}\n", detached.stderr + attached.stderr
+    assert "FILE_TOKEN=***" in attached.stderr
     texts["attach"] = attached.stderr
 
     texts["history"] = site.ask("history", "--jobs", "--format=json")

@@ -28,7 +28,9 @@ from mapreduce.packing.user_code.environment import of_file, variables_of
 from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_STEP
 from mapreduce.planned import PlannedStep
 from mapreduce.system.exclusions import Exclusions
+from mapreduce.system.key_file_secrets import shared_secrets
 from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.system.own_secrets import hiding, own_secrets
 from mapreduce.system.path_texts import is_spelt_as_path
 from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.sharing.outside import is_system_folder
@@ -114,11 +116,13 @@ def detach(
         variables=unasked,
         variable_marks=_variable_marks(variables | unasked),
     )
-    with packing.side_file(plan) as side_file:
+    in_words = (secret for secret in own_secrets() if any(secret in word for word in command.arguments))
+    secrets = (*in_words, *shared_secrets(shared))
+    with packing.side_file(plan) as side_file, hiding(secrets=secrets):
         job_id = os.urandom(16).hex()
         script = _script(job_id, command, plan, tuple(variables), checkpoints, given["replicas"])
         step = PlannedStep(
-            mapper=script,
+            mapper=replace(script, secrets=secrets),
             inputs=OwnInputs(items=Items([0], 1)),
             reader=Records(),
             max_attempts=MAX_LAUNCH_ATTEMPTS,
