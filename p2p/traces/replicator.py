@@ -221,7 +221,7 @@ class TraceReplicator(JobPart):
         plan = self._table.plan(job)
         if not copy.has_ended and plan is not None:
             view = view_of(record, plan, members=(), epoch=0)
-            head = head_of(view)
+            head = head_of(view, self._table.secrets(job))
             if view.shown_state in FAILURES and (plan.lists_failure or plan.awaits_reader):
                 head["summary"]["is_unseen"] = True
             copy.parts[HEAD] = bytearray(pack_head(head))

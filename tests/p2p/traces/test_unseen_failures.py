@@ -48,6 +48,7 @@ class Peer:
     def __init__(self, folder: Path, **of_plan: bool) -> None:
         context = Mock(clock=Mock(at=lambda now: now))
         table = Mock(plan=lambda _job: replace(plan(), **(of_plan or {"lists_failure": True})))
+        table.secrets = lambda _job: ["sk-madeup"]
         registers = Mock(job_group=lambda _job: None)
         archive = Archive(str(folder), max_jobs=2)
         self.traces = TraceReplicator(context, table, registers, Mock(), Mock(), Mock(), Mock(), archive)
@@ -65,6 +66,12 @@ def test_only_a_failure_stays_listed_also_after_a_restart(tmp_path: Path, end: s
     peer = Peer(tmp_path)
     peer.ends(end)
     assert peer.listed() == Peer(tmp_path).listed() == ([end] if "FAILED" in end else [])
+
+
+def test_the_history_hides_a_jobs_secrets_in_the_names_of_its_counters(tmp_path: Path) -> None:
+    Peer(tmp_path).traces._finish(JOB, replace(record("COMMITTED"), counters={"bad key sk-madeup": 1}))
+    (trace,) = tmp_path.iterdir()
+    assert b"bad key ***" in trace.read_bytes()
 
 
 def test_a_job_with_a_time_to_live_is_not_listed_beyond_it(tmp_path: Path) -> None:
