@@ -44,6 +44,7 @@ from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
 from mapreduce.tasks.child.shared_folder import current_folder
+from mapreduce.tasks.noticing.decoys import with_guard
 
 __all__ = ["FileCommand", "FilePlaces", "locale_of"]
 
@@ -125,6 +126,7 @@ class FileCommand:
         workspace = _Workspace(home, file, self.side_files)
         variables = _with_locale(self.locale) | variables_for(own_path(file.name), workspace.out) | _HANDLER
         variables.update(EACH_MISSING=os.path.join(workspace.root, _MISSING), PWD=workspace.cwd)
+        variables = with_guard(variables, workspace.cwd, self.side_files)
         script = self.functions + script_of(self.command, variables)
         words = [shutil.which("bash") or "/bin/sh", "-c", script, "each"]
 

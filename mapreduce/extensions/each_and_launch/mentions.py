@@ -26,8 +26,10 @@ from mapreduce.packing.specs.user_code_files import Imports
 from mapreduce.packing.user_code.code import Code
 from mapreduce.system.changes.digest_cache import fast_digest
 from mapreduce.system.changes.stamps import stamp_of
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.optional_files import bytes_in
+from mapreduce.system.sharing.patterns import names_key_file
 
 __all__ = ["Mentions", "mentions_of", "module_folders", "paths_in", "version_of"]
 
@@ -78,6 +80,7 @@ class Mentions(NamedTuple):
         variables: It names the environment variables that the command or its files may read.
         files: It lists the files below the current directory, including the modules beside Python scripts.
         keys: It lists the key files among `files` that are included only because of a script's package.
+        matched_keys: It lists those that are included only because of a pattern such as `*.json`.
         beside: It lists the words that hold a placeholder, and so may name a file beside each input.
         unsent: It lists the folders that the command names, and the files and folders that its scripts name.
         elsewhere: It lists the paths of programs and other files, including those that its scripts name.
@@ -87,6 +90,7 @@ class Mentions(NamedTuple):
     variables: list[str]
     files: list[str]
     keys: list[str]
+    matched_keys: list[str]
     beside: list[str]
     unsent: list[str]
     elsewhere: list[str]
@@ -97,10 +101,14 @@ def mentions_of(command: str) -> Mentions:
     functions = _exported_functions(command)
     shell_code = functions + command
     reading_code = _OUTPUT_REDIRECTION.sub(" ", _CURRENT_FOLDER.sub("", shell_code))
-    paths = _possible_paths(reading_code)
+    spelt = _spelt_paths(reading_code)
+    matches = _matches(reading_code)
+    paths = spelt.union(path for _, path in matches)
+    spelt.update(path for word, path in matches if names_key_file(*map(os.path.basename, (word, path))))
 
     sent = sorted(path for path in paths if is_below(path) and os.path.isfile(path))
     elsewhere = sorted(filter(os.path.isfile, map(_resolved, paths.difference(sent))))
+    matched_keys = [path for path in sent if path not in spelt and is_key_file(path)]
     keys = [path for path in _modules_beside(sent, keys_of_script) if path not in sent]
     sent += [path for path in _modules_beside(sent) if path not in sent]
     elsewhere += _modules_beside(elsewhere)
@@ -116,6 +124,7 @@ def mentions_of(command: str) -> Mentions:
         variables=_variables(shell_code, sent + elsewhere),
         files=sent,
         keys=keys,
+        matched_keys=matched_keys,
         beside=sorted(word for word in _expandable_words(reading_code) if "{" in word),
         unsent=sorted(path for path in paths if path.strip("./") and is_below(path) and os.path.exists(path)),
         elsewhere=elsewhere,
@@ -146,17 +155,21 @@ def _exported_functions(command: str) -> str:
     return "".join(definitions.values())
 
 
-def _possible_paths(shell_code: str) -> set[str]:
-    """Return the words of shell code as the shell would expand them, and the matches of its globs."""
+def _spelt_paths(shell_code: str) -> set[str]:
+    """Return the words of shell code, with their variables expanded."""
     paths = set()
     for pattern in (_BARE_WORD, _QUOTED_WORD, _ESCAPED_WORD):
         for word in pattern.findall(shell_code):
             unescaped = re.sub(r"\\(.)", r"\1", word)
             paths.add(_expanded(unescaped))
-    for word in _expandable_words(shell_code):
-        if word.strip("*?/."):  # `*` alone is more often a product, or the last pattern of a `case`
-            paths.update(glob(_expanded(word)))
     return paths
+
+
+def _matches(shell_code: str) -> list[tuple[str, str]]:
+    """Return the globs of shell code, each with a path that it matches."""
+    # `*` alone is more often a product, or the last pattern of a `case`.
+    words = [_expanded(word) for word in _expandable_words(shell_code) if word.strip("*?/.")]
+    return [(word, path) for word in words for path in glob(word)]
 
 
 def _expandable_words(shell_code: str) -> list[str]:

@@ -24,9 +24,9 @@ from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url, shown
 from mapreduce.records.inputs.streams import open_stored
 from mapreduce.system.exclusions import without_excluded
-from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.noticing.decoys import decoys_for
 
 __all__ = ["JobFiles"]
 
@@ -60,6 +60,7 @@ class JobFiles:
         self._downloads = downloads
         self._downloaded: dict[str, str] = {}  # by URL
         self._names: dict[str, str] = {}  # by real path
+        self._keys: dict[str, str] = {}  # the paths of those that have stayed behind, by name
         plain = list(map(self._locate, files))
         packed = list(map(self._locate, archives))
         for path, name in plain:
@@ -126,11 +127,15 @@ class JobFiles:
         directory, name = os.path.split(path)
         paths = {name: path}
         if name.endswith(".py"):
-            keys = self._unnamed_keys(path) if self._remote else []
-            warn_of_key_files((os.path.join(directory, key) for key in keys), "-file")
-            files = (inner for inner in files_of_script(path) if inner != name and inner not in keys)
-            paths |= self._sendable(directory, files)
-        return self._add_together(paths) + name
+            paths |= self._sendable(directory, (inner for inner in files_of_script(path) if inner != name))
+        keys = self._unnamed_keys(path) if self._remote and name.endswith(".py") else []
+        unsent = {key: paths.pop(key) for key in keys if key in paths}
+        prefix = self._add_together(paths)
+        self._keys |= {prefix + key: where for key, where in unsent.items() if prefix + key not in self.files}
+        decoys = decoys_for(self._keys, "-file")
+        self.files += [decoy for decoy in decoys if decoy not in self.side_files]
+        self.side_files |= decoys
+        return prefix + name
 
     def _unnamed_keys(self, script: str) -> list[str]:
         directory = os.path.dirname(script)

@@ -54,6 +54,7 @@ from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.shuffle.heavy_keys import HeavyKeys
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.memory_sizes import chunks
+from mapreduce.tasks.noticing.decoys import with_guard
 
 __all__ = [
     "WITHOUT_TAB",
@@ -143,7 +144,7 @@ class TaskSetup:
             own = os.path.join(directory, words[0])
             if os.path.isfile(own):
                 words[0] = own
-            environment = self.environment_in(directory, role, part)
+            environment = with_guard(self.environment_in(directory, role, part), directory, self.files)
             words = resolve_interpreter(words, environment.get("PATH", os.defpath), directory)
             reporter = Reporter(self.reporter_prefix, self.counter_name)
             process = started(words, directory, environment, role)

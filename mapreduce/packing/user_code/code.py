@@ -38,6 +38,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cache
+from importlib.machinery import ModuleSpec, PathFinder
 from itertools import takewhile
 from types import ModuleType
 from typing import Any
@@ -77,10 +78,12 @@ __all__ = [
     "python_files",
     "replace_job",
     "script_name",
+    "spec_of_script",
     "unpack",
 ]
 
 JOB_MODULE = "__ringreduce_job__"
+_REMEDY = "to send a class or function of it, name that in the function that needs it, or move it to a module"
 MAIN = "__main__"
 
 # Modules that no file of a job may hide.  The three that are left out act when they are imported, or are a
@@ -274,7 +277,7 @@ def carried_namespace(name: str, attributes: dict[str, Any]) -> dict[str, Any]:
         _process.carried = ModuleType(name)
         vars(_process.carried).update(attributes, __getattr__=_rest_of(name))
         if name != MAIN:  # `mapreduce.tasks.child.descendants` decides whether to replace the main module
-            _process.carried.__spec__ = spec_without_file(name)
+            _process.carried.__spec__ = spec_of_script(name)
             _put_in_place(_process.carried)
     return vars(_process.carried)
 
@@ -289,9 +292,14 @@ def plan_script(hexadecimal_name: str, is_imported: bool) -> None:
         return
     name = bytes.fromhex(hexadecimal_name).decode()
     _process.imports_script = is_imported
-    if not is_imported and name not in sys.modules and "." not in name:
+    if not is_imported and name not in sys.modules:
         _process.stub = sys.modules[name] = ModuleType(name)
-        vars(_process.stub).update(__spec__=spec_without_file(name), __getattr__=_rest_of(name))
+        vars(_process.stub).update(__spec__=spec_of_script(name), __getattr__=_rest_of(name))
+
+
+def spec_of_script(name: str) -> ModuleSpec:
+    """Return that of the script's stand-in. Pickle drops the error for a missing name, but shows the spec."""
+    return spec_without_file(name, f"your script, which workers do not run; {_REMEDY}")
 
 
 def _remove_stub() -> None:
@@ -312,11 +320,9 @@ def _rest_of(name: str) -> Callable[[str], Any]:
         nonlocal rest
         if not _process.imports_script and not attribute.startswith("__"):
             raise AttributeError(
-                f"{attribute} of your script was not sent, and workers do not run the script: name it in "
-                "one of your functions, or define it in a module that you import"
+                f"{attribute} of your script was not sent, and workers do not run the script; {_REMEDY}"
             )
         if rest is None and not attribute.startswith("__") and name != MAIN and "." not in name:
-            from importlib.machinery import PathFinder
             from importlib.util import module_from_spec
 
             spec = PathFinder.find_spec(name, _process.path_entries)

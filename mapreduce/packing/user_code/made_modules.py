@@ -15,7 +15,13 @@ __all__ = ["spec_without_file"]
 class _NoLoader:
     """Offers neither code nor source, so all who ask treat the module as one without a loader."""
 
+    def __init__(self, note: str) -> None:
+        self._note = note
 
-def spec_without_file(name: str) -> ModuleSpec:
-    """Return a spec that holds only a module's name."""
-    return ModuleSpec(name, cast("Any", _NoLoader()))
+    def __repr__(self) -> str:
+        return self._note
+
+
+def spec_without_file(name: str, note: str = "made by ringreduce") -> ModuleSpec:
+    """Return a spec that holds only a module's name, and a note that the module's `repr` shows."""
+    return ModuleSpec(name, cast("Any", _NoLoader(note)))

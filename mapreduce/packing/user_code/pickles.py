@@ -32,13 +32,7 @@ new_stream: ContextVar[Callable[[], PickleStream]] = ContextVar("makes a job's s
 class _Unpickler(pickle.Unpickler):
     def find_class(self, module_name: str, global_name: str, /) -> Any:
         """Find a class or a function, or what stands in for it in this process."""
-        try:
-            found = super().find_class(module_name, global_name)
-        except AttributeError:
-            # Pickle drops the module's own message, and the stand-in of a script has a remedy in it.
-            if look_up := super().find_class(module_name, "__dict__").get("__getattr__"):
-                look_up(global_name.partition(".")[0])
-            raise
+        found = super().find_class(module_name, global_name)
         return translation.for_unpickling(found)
 
 

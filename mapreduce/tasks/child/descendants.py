@@ -15,8 +15,15 @@ import sys
 from types import ModuleType
 from typing import Any
 
-from mapreduce.packing.user_code.code import JOB_MODULE, MAIN, Code, carried_module, job_module_name, unpack
-from mapreduce.packing.user_code.made_modules import spec_without_file
+from mapreduce.packing.user_code.code import (
+    JOB_MODULE,
+    MAIN,
+    Code,
+    carried_module,
+    job_module_name,
+    spec_of_script,
+    unpack,
+)
 from mapreduce.system.whole_files import read_bytes, write_bytes
 from mapreduce.tasks.child.shared_folder import adopt_script, install_folder
 
@@ -54,7 +61,7 @@ class Descendants:
         job_module = job_module_name()
         names = {carried.__name__, MAIN_MODULE} if carried is not None else {job_module, JOB_MODULE}
         if carried is not None:
-            carried.__spec__ = spec_without_file(MAIN_MODULE)
+            carried.__spec__ = spec_of_script(MAIN_MODULE)
             sys.modules[MAIN] = carried
         elif not job_module:
             return  # the job is defined in modules that can be imported

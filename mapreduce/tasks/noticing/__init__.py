@@ -14,6 +14,7 @@ beside the code    `frame_owners`      says whose code a frame runs: the user's,
 beside the code    `observer`          holds the table of probes, and tells a *scope* of each use
 in a worker        `worker_scope`      is that scope: it knows which paths the worker may lack
 in a worker        `missed_keys`       fails a task that seeks a key file of its package
+both sides         `decoys`            does so for a command, with `command_start`
 in a worker        `surroundings`      starts the observer, and puts the notices into reports
 both sides         `notices`           is what travels
 user's machine     `judge`             gives a verdict on each notice; it is pure

@@ -118,6 +118,7 @@ class Machine(Protocol):
     def is_made_by_peers(self, path: str) -> bool: ...
     def is_users_data(self, path: str) -> bool: ...
     def is_key_file(self, path: str) -> bool: ...
+    def selected_paths(self, folder: str, selection: str) -> list[str]: ...
 
     def variable_mark_in_forks(self, name: str) -> str:
         """Return that of the value which standard workers would have kept."""
@@ -213,6 +214,16 @@ def _of_possible_key(notice: Notice, machine: Machine, rules: Rules) -> Verdict 
     return None
 
 
+def _of_shared_glob(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
+    """Calls may be writing into the folder, so other names alone are no difference."""
+    mark, _, selection = notice.mark.partition("@")
+    if machine.listing_mark(notice.subject, selection) in (mark, ""):
+        return None
+    paths = machine.selected_paths(notice.subject, selection)
+    missed = (Notice(kinds.MAYBE_KEY, path, "", notice.host) for path in paths)
+    return next(filter(None, (_of_possible_key(one, machine, rules) for one in missed)), None)
+
+
 def _of_glob(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     mark, _, selection = notice.mark.partition("@")
     if machine.listing_mark(notice.subject, selection) in (mark, ""):
@@ -260,6 +271,7 @@ _JUDGES = {
     kinds.PACKAGE_READ: _of_packages_reading,
     kinds.MAYBE_KEY: _of_possible_key,
     kinds.GLOBBED: _of_glob,
+    kinds.SHARED_GLOB: _of_shared_glob,
     **dict.fromkeys((kinds.RESPELT, kinds.MAYBE_RESPELT), _of_spelling),
     **dict.fromkeys((kinds.NAMED, kinds.GIVEN, kinds.MENTIONED), _of_naming),
     **dict.fromkeys((kinds.WROTE, kinds.RETURNED), _of_writing),

@@ -1,7 +1,7 @@
 """Fails a task that seeks a key file which its package has left behind (`mapreduce.packing.specs.held_back`).
 
 Code often takes a missing file of settings for an empty one, as `load_dotenv` does. So the error is no
-`OSError`, which such code would catch.
+`OSError`, which such code would catch. If it catches all errors, a notice fails the run.
 
 Shell: reads the job's list of these files.
 """
@@ -11,14 +11,14 @@ from __future__ import annotations
 import json
 import os
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 
 from mapreduce.errors import InputError
 from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks
+from mapreduce.tasks.noticing import hooks, listings
 
 __all__ = ["MissedKeys", "guard_script"]
 
@@ -26,9 +26,10 @@ _listening = ExitStack()
 
 
 class MissedKeys:
-    """The key files that the latest job lacks."""
+    """The key files that the latest job lacks. `sought` has those that its code has asked for."""
 
     def __init__(self) -> None:
+        self.sought: set[str] = set()
         self._shown: dict[str, str] = {}  # the user's path of each, by its real paths here
         self._names: set[str] = set()
 
@@ -36,6 +37,7 @@ class MissedKeys:
         """Read the list in the directory of a job's files. Those may also be in the folders `copies`."""
         folder = current_folder()
         self._shown = {}
+        self.sought = set()
         with hooks.unheard():
             for name, shown in json.loads(bytes_in(os.path.join(code, HELD_BACK_FILE)) or b"{}").items():
                 if name.endswith(".py"):  # its import fails, and tracebacks seek sources
@@ -45,7 +47,14 @@ class MissedKeys:
                 if folder is not None:
                     places.append(folder.place_of(path))
                 self._shown |= dict.fromkeys(map(os.path.realpath, places), shown)
+            for place, shown in list(self._shown.items()):  # a folder that holds only keys is missing too
+                while not os.path.exists(place := os.path.dirname(place)):
+                    self._shown.setdefault(place, shown)
         self._names = set(map(os.path.basename, self._shown))
+
+    def handlers(self) -> dict[str, Callable[..., None]]:
+        """Return those for `hooks.listening`."""
+        return {"missed": self.on_miss, "wrapped os.scandir": self.on_listing}
 
     def on_miss(self, given: object = None, *_: object) -> None:
         """Raise `InputError` if the user's code has missed one of them."""
@@ -53,10 +62,29 @@ class MissedKeys:
             return
         path = os.fsdecode(given)
         shown = self._shown.get(os.path.realpath(path)) if os.path.basename(path) in self._names else None
-        if shown is None or hooks.asker()[0] not in (hooks.USER, hooks.LIBRARY):
+        if shown is not None:
+            self._refuse(shown)
+
+    def on_listing(self, given: object = None, *_: object) -> None:
+        """Raise `InputError` if a glob such as `*.json` would have found one of them, unlike `*`."""
+        if not self._names or not isinstance(given, str | bytes | os.PathLike):
+            return
+        selection = listings.selection_of_listing()
+        if listings.selects(selection, "any name", is_folder=False):
+            return
+        folder = os.path.realpath(os.fsdecode(given))
+        for place, shown in self._shown.items():
+            parent, name = os.path.split(place)
+            if parent == folder and listings.selects(selection, name, False) and not os.path.exists(place):
+                self._refuse(shown)
+
+    def _refuse(self, shown: str) -> None:
+        """Raise `InputError`, unless the engine itself has sought the file."""
+        if hooks.asker()[0] not in (hooks.USER, hooks.LIBRARY):
             return
         from mapreduce.system.sharing.paths import how_to_share
 
+        self.sought.add(shown)
         raise InputError(
             f"{shown} was not sent, because it looks like a key file; to send it, {how_to_share([shown])}; "
             "for a Job, name it in RINGREDUCE_SHARE"
@@ -69,4 +97,4 @@ def guard_script(code: str) -> None:
     keys.begin_job(code, sys.path)
     # Only wrapped functions tell their misses.
     wrapped = {f"wrapped {name}": lambda *_: None for name in ("io.open", "os.open", "os.stat", "os.access")}
-    _listening.enter_context(hooks.listening({**wrapped, "missed": keys.on_miss}))
+    _listening.enter_context(hooks.listening(wrapped | keys.handlers()))

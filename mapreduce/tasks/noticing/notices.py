@@ -28,6 +28,7 @@ GLOBBED: Final = "globbed"  # a folder that may lack names; the mark is `listing
 RESPELT: Final = "respelt"  # a missing shared path whose folder has its name in another spelling
 MAYBE_RESPELT: Final = "maybe respelt"  # a missing read-only path whose folder was not listed
 MAYBE_KEY: Final = "maybe key"  # a missing path that a pattern would take, unless it holds a key
+SHARED_GLOB: Final = "shared glob"  # as `GLOBBED`, of a folder that may lack only key files
 MODULE: Final = "optional module"
 NAMED: Final = "named"  # a path in a command line, which was missing at the program's start
 GIVEN: Final = "given"  # a missing path in the arguments or globals of a call
@@ -53,7 +54,9 @@ NO_FOLDER: Final = "@"  # the mark of a missing path whose folder is missing too
 
 QUOTAS: Final = {
     PACKAGE_READ: 1_024,  # no record holds these
-    **dict.fromkeys((VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED, MAYBE_KEY), 64),
+    **dict.fromkeys(
+        (VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED, MAYBE_KEY, SHARED_GLOB), 64
+    ),
     **dict.fromkeys((WARNING, MODULE, GLOBBED, RESPELT, MAYBE_RESPELT), 16),
     **dict.fromkeys((URGENT, WROTE, RETURNED, PROGRAM, LIBRARY_PROGRAM), 8),
     **dict.fromkeys((ALL_VARIABLES, NO_DOTENV, STRICT, PROJECT, UNEDITED, EARLY), 1),

@@ -115,7 +115,7 @@ def watch(code: str, origins: Iterable[str] = ()) -> None:
     _listening.enter_context(hooks.listening(_observer[0].handlers()))
     _missed_keys.append(MissedKeys())
     _missed_keys[0].begin_job(code)
-    _listening.enter_context(hooks.listening({"missed": _missed_keys[0].on_miss}))
+    _listening.enter_context(hooks.listening(_missed_keys[0].handlers()))
 
 
 def serve_calls(*, is_unedited: bool) -> None:
@@ -155,6 +155,7 @@ def take_notices(work_dir: str) -> list[str]:
             *_of_folders(scope, host),
         ]
         found += of_files
+        found += [Notice(notices.LEFT_BEHIND, key, "", host) for key in list(_missed_keys[0].sought)]
         if of_files and scope.is_unedited:
             found.append(Notice(notices.UNEDITED, ""))
         folder = current_folder()
@@ -220,6 +221,8 @@ def _of_folders(scope: WorkerScope, host: str) -> Iterator[Notice]:
     """Yield those that compare the names in a folder."""
     for (path, selection), mark in list(scope.globs.items()):
         yield Notice(notices.GLOBBED, path, f"{mark}@{selection}", host)
+    for (path, selection), mark in list(scope.shared_globs.items()):
+        yield Notice(notices.SHARED_GLOB, path, f"{mark}@{selection}", host)
     for kind in (notices.RESPELT, notices.MAYBE_RESPELT, notices.MAYBE_KEY):
         yield from (Notice(kind, path, "", host) for path in list(scope.seen[kind]))
 

@@ -17,8 +17,9 @@ from mapreduce.system import difference_rule as rule
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.key_files import is_key_file
 from mapreduce.system.machine import current_directory
+from mapreduce.system.optional_files import names_in
 from mapreduce.system.sharing import missed_files
-from mapreduce.tasks.noticing.listings import listing_mark
+from mapreduce.tasks.noticing.listings import listing_mark, selects
 from mapreduce.tasks.noticing.other_spellings import spelling_on_disk
 
 __all__ = [
@@ -80,6 +81,10 @@ class ThisMachine:
     is_key_file = staticmethod(is_key_file)
     listing_mark = staticmethod(listing_mark)
     spelling_on_disk = staticmethod(spelling_on_disk)
+
+    def selected_paths(self, folder: str, selection: str) -> list[str]:
+        names = (name for name in names_in(folder) if selects(selection, name, is_folder=False))
+        return [os.path.normpath(os.path.join(folder, name)) for name in names]
 
     def variable_mark(self, name: str) -> str:
         return value_mark(os.environ.get(name))

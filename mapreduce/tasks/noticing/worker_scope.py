@@ -45,6 +45,7 @@ class WorkerScope:
         seen: For each kind of notice, it maps the subjects to their marks. A path has its location instead of
             a mark.
         globs: It holds the `listing_mark` of each folder and selection.
+        shared_globs: It does so for the folders that `.` or a pattern shares.
         has_news: Something was noted since this was last set to False.
         serves_calls: The worker's notices go straight to the client, so there may be many.
         is_unedited: The program was written for one machine. The writes of a package then count as the user's
@@ -60,6 +61,7 @@ class WorkerScope:
         self.temporary_name = os.fsencode(os.path.basename(self.temporary[:-1]))  # a `Path` pickles in parts
         self.seen: dict[str, dict[str, str]] = {kind: {} for kind in notices.QUOTAS}
         self.globs: dict[tuple[str, str], str] = {}
+        self.shared_globs: dict[tuple[str, str], str] = {}
         self.has_news = False
         self.serves_calls = False
         self.is_unedited = False
@@ -76,6 +78,7 @@ class WorkerScope:
         for seen in self.seen.values():
             seen.clear()
         self.globs.clear()
+        self.shared_globs.clear()
         self._sought_by_packages.clear()
         self.serves_calls = False
         self.is_unedited = False
@@ -95,6 +98,8 @@ class WorkerScope:
 
     def may_differ(self, path: str, access: Access) -> bool:
         """See `Scope.may_differ`."""
+        if access is Access.LIST and is_shared(path):
+            return _may_lack_keys(path)
         kind = notices.WROTE if access is Access.WRITE else notices.READ
         if (
             path in self.seen[kind]
@@ -107,6 +112,9 @@ class WorkerScope:
 
     def use(self, use: PathUse) -> None:
         """See `Scope.use`."""
+        if use.access is Access.LIST and is_shared(use.path):
+            self._keep_shared_glob(use)
+            return
         writes = use.access is Access.WRITE
         if use.whose is not Whose.USERS:
             counts_writes = use.whose is Whose.PACKAGE and self.is_unedited
@@ -181,6 +189,13 @@ class WorkerScope:
         self.has_news |= self.globs.get(key) != mark
         self.globs[key] = mark
         return True
+
+    def _keep_shared_glob(self, use: PathUse) -> None:
+        key = self.on_client(use.path), use.selection
+        is_new = use.selection not in (listings.ALL, listings.FOLDERS) and key not in self.shared_globs
+        if is_new and len(self.shared_globs) < notices.QUOTAS[notices.SHARED_GLOB]:
+            self.shared_globs[key] = listings.listing_mark(use.path, use.selection)
+            self.has_news = True
 
     def _keep_for_package(self, path: str) -> None:
         """A tool tries the same paths for each of its inputs."""
@@ -268,3 +283,10 @@ class WorkerScope:
         if os.path.isabs(path):
             return folder.on_client(path)
         return os.path.relpath(os.path.join(folder.on_client(os.getcwd()), path), folder.shared.project)
+
+
+def _may_lack_keys(path: str) -> bool:
+    """Whether a shared folder is not one that the user has named."""
+    folder = current_folder()
+    name = in_working_folder(path)
+    return folder is not None and name is not None and not folder.shared.takes_key_file(name)

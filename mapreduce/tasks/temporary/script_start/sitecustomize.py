@@ -1,6 +1,6 @@
 """Python imports this before a launched script. It has the script's temporary files listed, and hides itself.
 
-If its packages have left key files behind, the script fails when it seeks one.
+If key files have stayed behind, the script fails when it seeks one.
 
 Shell: changes the module path and the environment.
 """
@@ -19,7 +19,7 @@ def _start() -> None:
         from mapreduce.tasks.temporary.entries import join_workers_list
 
         join_workers_list()
-        for folder in sys.path:
+        for folder in {os.getcwd(), *sys.path}:
             if os.path.exists(os.path.join(folder, HELD_BACK_FILE)):
                 from mapreduce.tasks.noticing.missed_keys import guard_script
 

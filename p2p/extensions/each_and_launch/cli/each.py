@@ -199,7 +199,6 @@ def _run(
     from mapreduce.packing.user_code.environment import own_zone, variables_of
     from mapreduce.reports.report.progress import Reporter
     from mapreduce.system.exclusions import without_excluded
-    from mapreduce.system.key_files import warn_of_key_files
 
     try:
         needs = parse_amounts(given["needs"])
@@ -207,8 +206,7 @@ def _run(
         raise UsageError(f"--needs: {error}") from None
     options: Mapping[str, Any] = options_from(given)
     named = mentions_of(command)
-    mentioned = [path for path in named.files if not (peers and path in named.keys)]
-    side_files = _side_files([*mentioned, *given["side_file"]])  # the option wins if names clash
+    side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
     on: object = "local"
     if peers:
         from p2p.client.swarm import Swarm
@@ -229,8 +227,7 @@ def _run(
     if peers:
         sendable = set(without_excluded(side_files.values()))
         side_files = {name: path for name, path in side_files.items() if path in sendable}
-        sent = set(map(os.path.realpath, sendable))
-        warn_of_key_files((path for path in named.keys if os.path.realpath(path) not in sent), "--side-file")
+        side_files = _without_keys(side_files, named.keys, named.matched_keys, given["side_file"])
         variables = sorted({*named.variables, *variables_of(given["env"])})
         if variables and not given["quiet"]:
             click.echo(
@@ -274,6 +271,24 @@ def _run(
         originals_file.write(originals.encoded())
         originals_file.flush()
         for_each_part(opened, rows._node, arrivals.take)
+
+
+def _without_keys(
+    side_files: dict[str, str], of_packages: Iterable[str], matched: Iterable[str], asked_for: Iterable[str]
+) -> dict[str, str]:
+    """Put decoys in place of the key files that the user has not named; see `Mentions`."""
+    from shlex import quote
+
+    from mapreduce.tasks.noticing.decoys import decoys_for
+
+    unasked = side_files.keys() - _side_files(asked_for).keys()
+    if key := min(unasked.intersection(_side_files(matched)), default=""):  # any program may read it
+        raise UsageError(
+            f"a pattern in the command matches {key}, which looks like a key file; to send it, add "
+            f"--side-file {quote(key)}; to run without it, add it to exclude"
+        )
+    keys = {name: side_files[name] for name in unasked.intersection(_side_files(of_packages))}
+    return side_files | decoys_for(keys, "--side-file")
 
 
 def _side_files(paths: Iterable[str]) -> dict[str, str]:

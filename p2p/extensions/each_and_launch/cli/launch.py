@@ -29,6 +29,7 @@ from mapreduce.interfaces.jobs import Job
 from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.bundling import bundle, keys_of_script
 from mapreduce.packing.specs.given_records import Records
+from mapreduce.packing.specs.held_back import listing_of
 from mapreduce.packing.specs.spec import MAX_TTL_S
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.code_packing import pack
@@ -43,6 +44,7 @@ from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.sharing.paths import SharedPaths, configured_names, configured_paths, shared_paths
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.noticing.decoys import as_side_files
 from p2p.cli.jobs.following import FollowOptions
 from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
 from p2p.cli.options import key_source
@@ -149,6 +151,8 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     times_ns = tuple((name, stamp_of(path).modified_ns) for name, path in originals.items())
     private = tuple(name for name, path in originals.items() if _is_private(path))
     _warn_of_links(originals)
+    unsent_keys = {key: key for key in matches.keys if key not in originals and not exclusions.covers(key)}
+    side_files |= as_side_files(listing_of(unsent_keys))
     replicas = given["replicas"] or DEFAULT_REPLICAS
     saver = partial(Saver, replicas=replicas, ttl_s=given["ttl"] and max(given["ttl"], DEFAULT_KEEP_TTL_S))
     step = PlannedStep(

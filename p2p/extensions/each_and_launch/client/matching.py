@@ -10,8 +10,10 @@ from typing import NamedTuple
 
 from mapreduce.errors import InputError, UsageError
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.sharing.paths import SharedPaths, outermost
+from mapreduce.system.sharing.patterns import up_to_hidden
 from mapreduce.system.warning_lines import warn
 from p2p.extensions.shares.client.manifest import Manifest
 from p2p.messages.shares import EntryKind
@@ -23,10 +25,12 @@ class Matches(NamedTuple):
     """The paths that the shares of a launch match.
 
     `inputs` are files, and folders that travel whole. `folders` must exist, even if they are empty.
+    `keys` are the key files that these folders lack.
     """
 
     inputs: tuple[str, ...]
     folders: tuple[str, ...]
+    keys: tuple[str, ...] = ()
 
 
 def matches_of(shared: SharedPaths) -> Matches:
@@ -50,8 +54,10 @@ def matches_of(shared: SharedPaths) -> Matches:
     # The copy of a folder would have what the patterns leave out of it.
     if links := sorted(path for path, kind in kinds.items() if kind is EntryKind.LINK and path not in whole):
         warn(f"links that lead to no file are sent only if --input names them: {plain(some_of(links, 5))}")
+    left_out = set(os.listdir()) - whole
     for folder in reversed(folders):  # after those in it
         content = [os.path.join(folder, name) for name in os.listdir(folder)]
+        left_out.update(path for path in content if path not in whole)
         if content and whole.issuperset(content):
             whole.add(folder)
     inputs = outermost(whole)
@@ -60,4 +66,5 @@ def matches_of(shared: SharedPaths) -> Matches:
             f"launch cannot send {len(inputs):,} separate files: name their folders with --share, or use "
             "ringreduce python --detach"
         )
-    return Matches(inputs, tuple(folders))
+    keys = (path for path in left_out if not up_to_hidden(path) and is_key_file(path))
+    return Matches(inputs, tuple(folders), tuple(sorted(keys)))

@@ -186,7 +186,7 @@ class LifeScope:
                 self.keep(kind, subject, mark)
             case notices.RESPELT | notices.MAYBE_RESPELT:
                 self.miss(subject)
-            case notices.GLOBBED:
+            case notices.GLOBBED | notices.SHARED_GLOB:
                 self._note(self._notice_of(subject, Access.LIST, selection=mark.partition("@")[2]))
             case notices.WROTE:
                 self._take_writing(subject)
@@ -253,7 +253,7 @@ class LifeScope:
             return None if is_source else Notice(notices.UNREACHED, whole, situation.obstacle)
         name = self._seen.without_alias(name)
         if access is Access.LIST and self._is_listed_in_part(name, selection):
-            return Notice(notices.LISTED, self._seen.shown(name))
+            return self._of_partial_listing(name, selection)
         if self._seen.holds(name):
             return None if writes else self._of_left_behind(name, whole, lists=access is Access.LIST)
         if not writes:
@@ -269,6 +269,13 @@ class LifeScope:
         if name in self._ancestors:
             return not is_system_folder(os.sep + name)
         return any(listings.selects(selection, *entry) for entry in self._unlisted.get(name, ()))
+
+    def _of_partial_listing(self, name: str, selection: str) -> Notice:
+        """If the folder is shared already, only naming the file that it lacks can help."""
+        for last, is_folder in self._unlisted.get(name, ()):
+            if self._seen.covers(name) and not is_folder and listings.selects(selection, last, is_folder):
+                return Notice(notices.LEFT_BEHIND, self._seen.shown(os.path.join(name, last)))
+        return Notice(notices.LISTED, self._seen.shown(name))
 
     def _of_left_behind(self, name: str, whole: str, *, lists: bool) -> Notice | None:
         """A folder that has stayed behind counts for all paths in it."""

@@ -1,0 +1,58 @@
+"""Fails a command of `each` or `streaming` that opens a key file which its script's package has left behind.
+
+A *decoy* takes the file's place, so code that only looks for the file goes on to open it. Python then fails
+(`command_start`), and so does a shell that runs the decoy's text.
+
+Shell: writes temporary files.
+"""
+
+from __future__ import annotations
+
+import atexit
+import json
+import os
+import shlex
+import shutil
+import tempfile
+from collections.abc import Collection, Mapping
+from pathlib import Path
+
+from mapreduce.tasks.noticing import command_start
+
+__all__ = ["as_side_files", "decoys_for", "with_guard"]
+
+_LISTING = ".ringreduce-decoys"
+
+
+def decoys_for(keys: Mapping[str, str], option: str) -> dict[str, str]:
+    """Return {name: path} of the side files that go in place of the key files {name: path}."""
+    if not keys:
+        return {}
+    messages = {
+        name: f"{os.path.relpath(path)} was not sent, because it looks like a key file; to send it, add "
+        f"{option} {shlex.quote(os.path.relpath(path))}"
+        for name, path in sorted(keys.items())
+    }
+    texts = {name: f"echo {shlex.quote(message)} >&2; exit 1\n" for name, message in messages.items()}
+    texts[_LISTING] = json.dumps(messages)
+    return as_side_files({name: os.fsencode(text) for name, text in texts.items()})
+
+
+def as_side_files(contents: Mapping[str, bytes]) -> dict[str, str]:
+    """Write {name: content} to files that last as long as this process; return {name: path}."""
+    if not contents:
+        return {}
+    folder = tempfile.mkdtemp(prefix="decoys-")
+    atexit.register(shutil.rmtree, folder, ignore_errors=True)
+    paths = {name: os.path.join(folder, str(number)) for number, name in enumerate(contents)}
+    for name, path in paths.items():
+        Path(path).write_bytes(contents[name])
+    return paths
+
+
+def with_guard(variables: dict[str, str], folder: str, side_files: Collection[str]) -> dict[str, str]:
+    """Return the variables of a command that has these side files in a folder."""
+    if _LISTING not in side_files:
+        return variables
+    path = os.pathsep.join(filter(None, [*command_start.__path__, variables.get("PYTHONPATH")]))
+    return variables | {"PYTHONPATH": path, "RINGREDUCE_DECOYS": os.path.join(folder, _LISTING)}
