@@ -21,14 +21,13 @@ from mapreduce.system.yes_or_no import is_person_there, is_yes
 from membership.view import Status, View
 from p2p.client.caches.tables import cache_names
 from p2p.client.files import FileClient
-from p2p.client.jobs import ID_CHARS
 from p2p.errors import PeerError
 from p2p.extensions.hosts.fleet import Fleet, Host
+from p2p.extensions.hosts.job_lists import unfinished_work
 from p2p.extensions.hosts.login import HostFailed, is_local
 from p2p.extensions.hosts.retiring import DataWouldBeLost, Retirement
 from p2p.extensions.hosts.ssh_access import SshAccess
 from p2p.jobs.recovery.pair_rules import counted_dead
-from p2p.messages.jobs import JobRow
 from p2p.transport import tunnel
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
@@ -88,15 +87,13 @@ def confirm_end_of_work(fleet: Fleet, *, may_ask: bool) -> None:
         return
     if fleet.saved.over_ssh:
         _await_logins(fleet, running[:1])
-    rows: Sequence[JobRow] = ()
+    work: Sequence[str] = ()
     caches: Sequence[str] = ()
     addresses = [host.saved.address for host in running]
     # A broken ring must be deletable.
     with contextlib.suppress(PeerError), FileClient(fleet.keys, addresses) as client:
-        rows = client.jobs().jobs
+        work = unfinished_work(client)
         caches = cache_names(client)
-    oldest_first = reversed(rows)  # so a script comes before its own jobs
-    work = [f"{row.name} ({row.job[:ID_CHARS]})" for row in oldest_first if not row.state.is_final]
     remedies = []
     if work:
         fleet.warn(

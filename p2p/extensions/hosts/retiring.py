@@ -22,6 +22,7 @@ from membership.view import Member
 from p2p.client.drain import drain, left_text
 from p2p.client.files import FileClient
 from p2p.errors import PeerError
+from p2p.extensions.hosts.job_lists import every_job
 from p2p.files.catalogue import INPUTS
 from p2p.messages import jobs as q
 from p2p.messages.ring import AskDrain, DrainIs
@@ -46,7 +47,7 @@ class _Inspector(FileClient):
         """Return whether each file and job is whole, by its name for people."""
         found = {row.name: row.copies > 0 for row in self.files()}
         # A pool's script holds its calls, and removes their job when it ends.
-        jobs = {row.job: row for row in self.jobs().jobs if not row.is_carrier}
+        jobs = {row.job: row for row in every_job(self) if not row.is_carrier}
         for row in jobs.values():
             if row.state is JobStatus.COMMITTED:
                 found[f"job {row.job[:12]}"] = not checks_parts or self._has_result(row.job, jobs)

@@ -36,9 +36,9 @@ from mapreduce.errors import UsageError
 from mapreduce.system.plain_text import some_of
 from membership.features import LEVEL
 from p2p.client.job_client import JobClient
-from p2p.client.jobs import ID_CHARS
 from p2p.errors import PeerError
 from p2p.extensions.hosts.fleet import Fleet, Host
+from p2p.extensions.hosts.job_lists import unfinished_work
 
 __all__ = ["check_jobs", "hold_back", "is_change_due", "outdated_hosts"]
 
@@ -70,7 +70,7 @@ def check_jobs(fleet: Fleet) -> set[str]:
     try:
         with JobClient(fleet.keys, [host.saved.address for host in running]) as client:
             members = client.ask_members().members
-            rows = client.jobs().jobs
+            work = unfinished_work(client)
     except PeerError as error:
         if not all(host.was_woken for host in running):
             raise UsageError(
@@ -79,8 +79,7 @@ def check_jobs(fleet: Fleet) -> set[str]:
             ) from None
         fleet.warn(f"warning: the ring does not answer ({error}); any unfinished job will fail")
         return set()
-    oldest_first = reversed(rows)  # so a script comes before its own jobs
-    if work := [f"{row.name} ({row.job[:ID_CHARS]})" for row in oldest_first if not row.state.is_final]:
+    if work:
         raise UsageError(
             f"the ring keeps its release, because its work is unfinished: {some_of(work, MAX_NAMED_JOBS)}."
             " Wait for it, or end it with 'ringreduce cancel JOB'; then repeat the command"

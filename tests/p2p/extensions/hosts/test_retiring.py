@@ -15,8 +15,10 @@ from p2p.client.local_peers import LocalPeers
 from p2p.errors import PeerError
 from p2p.extensions.hosts import retiring
 from p2p.extensions.hosts.retiring import Retirement
+from p2p.jobs.knowledge import MAX_ROWS
 from p2p.transport.key_source import KeySource
 from tests.p2p.conftest import Run
+from tests.p2p.extensions.hosts.world import World
 
 pytestmark = pytest.mark.slow
 
@@ -60,8 +62,17 @@ def test_a_pool_may_end_while_hosts_retire() -> None:
         SimpleNamespace(job=job, state=JobStatus.RUNNING, is_carrier=job == "pool")
         for job in ("pool", "sort")
     ]
-    ring = SimpleNamespace(files=list, jobs=lambda: SimpleNamespace(jobs=rows))
+    ring = SimpleNamespace(files=list, jobs=lambda _prefix: SimpleNamespace(jobs=rows))
     assert retiring._Inspector.inventory(ring, checks_parts=False) == {"job sort": True}
+
+
+def test_results_are_checked_although_one_answer_cannot_list_them_all() -> None:
+    rows = [
+        SimpleNamespace(job=f"{age:032x}"[::-1], born_at_s=-age, state=JobStatus.COMMITTED, is_carrier=False)
+        for age in range(MAX_ROWS + 1)
+    ]
+    ring = SimpleNamespace(files=list, jobs=World(jobs=rows).listed_jobs)
+    assert len(retiring._Inspector.inventory(ring, checks_parts=False)) == len(rows)
 
 
 @pytest.mark.parametrize("views", [{"m1": "m1", "m2": "m2"}, {"m1": "m1 m2", "m2": "m2"}])

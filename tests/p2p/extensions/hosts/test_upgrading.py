@@ -10,9 +10,10 @@ import pytest
 from membership.features import LEVEL
 from p2p.errors import NoPeerReached
 from p2p.extensions.hosts import upgrading
+from p2p.jobs.knowledge import MAX_ROWS
 from tests.p2p.extensions.hosts.world import World
 
-JOB = Namespace(name="python train.py", job="2" * 32, state=Namespace(is_final=False))
+JOB = Namespace(name="python train.py", job="2" * 32, born_at_s=0, state=Namespace(is_final=False))
 ALL_NEW = dict.fromkeys(("m1", "m2", "m3"), "second")
 ALL_OLD = dict.fromkeys(ALL_NEW, "first")
 
@@ -25,6 +26,12 @@ def old(world: World) -> World:
     return world
 
 
+def ended(number: int) -> Namespace:
+    return Namespace(
+        name="done", job=f"{number:032x}"[::-1], born_at_s=number, state=Namespace(is_final=True)
+    )
+
+
 def digests(world: World) -> dict[str, str]:
     return {name: started["digest"] for name, started in world.running.items()}
 
@@ -34,7 +41,7 @@ def verbs(world: World) -> list[str]:
 
 
 def test_all_hosts_install_then_all_stop_then_all_start(old: World) -> None:
-    old.jobs = [Namespace(name="done", job="1" * 32, state=Namespace(is_final=True))]
+    old.jobs = [ended(1)]
     assert old.run("up").exit_code == 0
     assert verbs(old) == ["install"] * 3 + ["stop"] * 3 + ["start"] * 3
     assert digests(old) == ALL_NEW
@@ -46,6 +53,12 @@ def test_unfinished_work_is_named_and_nothing_changes(old: World) -> None:
     assert (refused.exit_code, old.steps) == (2, [])
     assert "python train.py (22222222" in refused.stderr
     assert "Wait for it, or end it with 'ringreduce cancel JOB'" in refused.stderr
+
+
+def test_a_script_is_seen_behind_more_later_jobs_than_one_answer_lists(old: World) -> None:
+    old.jobs = [*map(ended, range(MAX_ROWS, 0, -1)), JOB]
+    assert (old.run("up").exit_code, old.steps) == (2, [])
+    assert "python train.py (22222222" in old.run("down", "--delete-data").stderr
 
 
 @pytest.mark.parametrize("was_down", [False, True])

@@ -14,6 +14,7 @@ from membership.features import LEVEL
 from membership.view import Member, NodeId, Status
 from p2p.cli import cli
 from p2p.extensions.hosts.login import HostFailed, NoPython
+from p2p.jobs.knowledge import MAX_ROWS
 from p2p.transport.saved_ring import SavedHost
 
 
@@ -170,13 +171,16 @@ class World:
             lost=lambda: [name for name, holders in self.files.items() if not holders & staying],
         )
 
+    def listed_jobs(self, prefix: str = "") -> Any:
+        return SimpleNamespace(jobs=[row for row in self.jobs if row.job.startswith(prefix)][:MAX_ROWS])
+
     def client(self, *_: object) -> Any:
         status = dict.fromkeys(self.last_start, Status.DEAD) | dict.fromkeys(self.running, Status.ALIVE)
         members = [Member(NodeId(name), f"10.0.0.{name[-1]}:7700", status=status[name]) for name in status]
         client = SimpleNamespace(
             ask_members=lambda: SimpleNamespace(members=members),
             files=lambda _prefix: [],
-            jobs=lambda: SimpleNamespace(jobs=self.jobs),
+            jobs=self.listed_jobs,
             forget_absent=lambda: self.steps.append("forget-absent"),
         )
         return nullcontext(client)
