@@ -277,7 +277,7 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
         leader, token, ballot: They identify the latest leadership by its peer, its unique name and its
             number, which counts from 1.
         applied: It is the number of that leadership's last applied proposal.
-        stage: The current stage has this index in `mapreduce.engines.protocol.stages.stages_of(plan)`.
+        stage: The current stage has this index in `mapreduce.engines.protocol.stages.StageGraph`.
         stages: These stages have been opened so far, in order.
         nodes: Targets and winners name their peers by indexes into this table.
         born_at_s, ended_at_s: They are wall-clock times. The second is 0.0 until the job ends.

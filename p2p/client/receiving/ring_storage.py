@@ -1,8 +1,7 @@
 """The ring files below one name, as the storage of an output (`mapreduce.records.outputs.remote_outputs`).
 
-Parts are staged here for an output of one entry (`p2p.client.receiving.ring_outputs`). With a peer of release
-0.3 in the ring, the output itself is plain files. A file is moved by giving it a second name, so no block is
-copied.
+Parts are staged here for an output of one entry (`p2p.client.receiving.ring_outputs`). A file is moved by
+giving it a second name, so no block is copied.
 """
 
 from __future__ import annotations
