@@ -328,7 +328,8 @@ def test_no_two_files_of_mapreduce_share_a_name() -> None:
         name for name in MODULES if package_of(name) == "mapreduce" and not name.startswith(named_by_others)
     ]
     counts = Counter(MODULES[name].name for name in ours)
-    assert [name for name, count in counts.items() if count > 1] == ["__init__.py"]
+    named_by_python = {"__init__.py", "sitecustomize.py"}
+    assert {name for name, count in counts.items() if count > 1} <= named_by_python
 
 
 def is_upward(module: str, found: Import) -> bool:

@@ -2,6 +2,8 @@
 
 Such a class inherits our fields, and its objects count by their pickles. Both are ours to change, but a
 version must stay. So they count in one fixed form, which stored versions were digested from.
+
+Shell: looks at the modules of this process.
 """
 
 from __future__ import annotations
