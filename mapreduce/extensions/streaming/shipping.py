@@ -61,6 +61,7 @@ class JobFiles:
         self._downloaded: dict[str, str] = {}  # by URL
         self._names: dict[str, str] = {}  # by real path
         self._keys: dict[str, str] = {}  # the paths of those that have stayed behind, by name
+        self._decoys: dict[str, str] = {}  # the side files in their place
         plain = list(map(self._locate, files))
         packed = list(map(self._locate, archives))
         for path, name in plain:
@@ -87,7 +88,10 @@ class JobFiles:
         if not words:
             raise UsageError("a command is empty: name a program, or omit the option")
         before = zip([PIPE, *words], words, strict=False)
-        return tuple(self._resolve(word, is_program=previous == PIPE) for previous, word in before)
+        self._remove_decoys()
+        resolved = tuple(self._resolve(word, is_program=previous == PIPE) for previous, word in before)
+        self._add_decoys()
+        return resolved
 
     def _locate(self, text: str) -> tuple[str, str]:
         """Return the local path and the name of PATH#NAME or URL#NAME."""
@@ -113,6 +117,9 @@ class JobFiles:
                 self._add(absolute(word), word)
             return word
         path = os.path.realpath(word)
+        for name, key in self._keys.items():
+            if os.path.realpath(key) == path:  # now it is named, and belongs in its package
+                self._add(key, name)
         if path in self._names:
             return self._names[path]
         if (is_program and is_bare and shutil.which(word)) or (os.path.isabs(word) and _is_installed(path)):
@@ -131,11 +138,20 @@ class JobFiles:
         keys = self._unnamed_keys(path) if self._remote and name.endswith(".py") else []
         unsent = {key: paths.pop(key) for key in keys if key in paths}
         prefix = self._add_together(paths)
-        self._keys |= {prefix + key: where for key, where in unsent.items() if prefix + key not in self.files}
-        decoys = decoys_for(self._keys, "-file")
-        self.files += [decoy for decoy in decoys if decoy not in self.side_files]
-        self.side_files |= decoys
+        self._keys |= {prefix + key: where for key, where in unsent.items()}
         return prefix + name
+
+    def _remove_decoys(self) -> None:
+        """Make room for the key files that the next command names."""
+        for name in self._decoys:
+            del self.side_files[name]
+            self.files.remove(name)
+
+    def _add_decoys(self) -> None:
+        unsent = {name: path for name, path in self._keys.items() if name not in self.side_files}
+        self._decoys = decoys_for(unsent, "-file")
+        self.files += self._decoys
+        self.side_files |= self._decoys
 
     def _unnamed_keys(self, script: str) -> list[str]:
         directory = os.path.dirname(script)

@@ -17,6 +17,7 @@ import tempfile
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
+from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.tasks.noticing import command_start
 
 __all__ = ["as_side_files", "decoys_for", "with_guard"]
@@ -28,6 +29,7 @@ def decoys_for(keys: Mapping[str, str], option: str) -> dict[str, str]:
     """Return {name: path} of the side files that go in place of the key files {name: path}."""
     if not keys:
         return {}
+    warn_of_key_files(keys.values(), option)  # a compiled library that reads a decoy cannot name the option
     messages = {
         name: f"{os.path.relpath(path)} was not sent, because it looks like a key file; to send it, add "
         f"{option} {shlex.quote(os.path.relpath(path))}"

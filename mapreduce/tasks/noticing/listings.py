@@ -18,7 +18,7 @@ import zlib
 from fnmatch import translate
 from types import FrameType
 
-__all__ = ["ALL", "listing_mark", "selection_of_listing", "selects"]
+__all__ = ["ALL", "is_narrow", "listing_mark", "selection_of_listing", "selects"]
 
 ALL = ""
 FOLDERS = "/"
@@ -42,6 +42,11 @@ def selection_of_listing() -> str:
 def selects(selection: str, name: str, is_folder: bool) -> bool:
     """Whether a listing uses a name."""
     return is_folder if selection == FOLDERS else re.match(selection, name) is not None
+
+
+def is_narrow(selection: str) -> bool:
+    """Whether a listing seeks certain files, as `*.json` does, and `*` does not."""
+    return selection != FOLDERS and not selects(selection, "any name", is_folder=False)
 
 
 def listing_mark(folder: str, selection: str) -> str:

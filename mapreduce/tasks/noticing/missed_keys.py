@@ -1,13 +1,15 @@
 """Fails a task that seeks a key file which its package has left behind (`mapreduce.packing.specs.held_back`).
 
 Code often takes a missing file of settings for an empty one, as `load_dotenv` does. So the error is no
-`OSError`, which such code would catch. If it catches all errors, a notice fails the run.
+`OSError`, which such code would catch. If it catches all errors, a notice fails the run, and a launched
+script fails at its exit.
 
 Shell: reads the job's list of these files.
 """
 
 from __future__ import annotations
 
+import atexit
 import json
 import os
 import sys
@@ -70,7 +72,7 @@ class MissedKeys:
         if not self._names or not isinstance(given, str | bytes | os.PathLike):
             return
         selection = listings.selection_of_listing()
-        if listings.selects(selection, "any name", is_folder=False):
+        if not listings.is_narrow(selection):
             return
         folder = os.path.realpath(os.fsdecode(given))
         for place, shown in self._shown.items():
@@ -82,19 +84,31 @@ class MissedKeys:
         """Raise `InputError`, unless the engine itself has sought the file."""
         if hooks.asker()[0] not in (hooks.USER, hooks.LIBRARY):
             return
-        from mapreduce.system.sharing.paths import how_to_share
-
         self.sought.add(shown)
-        raise InputError(
-            f"{shown} was not sent, because it looks like a key file; to send it, {how_to_share([shown])}; "
-            "for a Job, name it in RINGREDUCE_SHARE"
-        ) from None
+        raise InputError(_refusal(shown)) from None
+
+
+def _refusal(shown: str) -> str:
+    from mapreduce.system.sharing.paths import how_to_share
+
+    return (
+        f"{shown} was not sent, because it looks like a key file; to send it, {how_to_share([shown])}; "
+        "for a Job, name it in RINGREDUCE_SHARE"
+    )
+
+
+def _fail_at_exit(keys: MissedKeys) -> None:
+    """The script may have caught the error."""
+    if keys.sought:
+        print(_refusal(min(keys.sought)), file=sys.stderr, flush=True)
+        os._exit(1)
 
 
 def guard_script(code: str) -> None:
     """From now on, fail a launched script that seeks a key file which the directory `code` lists."""
     keys = MissedKeys()
     keys.begin_job(code, sys.path)
+    atexit.register(_fail_at_exit, keys)
     # Only wrapped functions tell their misses.
     wrapped = {f"wrapped {name}": lambda *_: None for name in ("io.open", "os.open", "os.stat", "os.access")}
     _listening.enter_context(hooks.listening(wrapped | keys.handlers()))

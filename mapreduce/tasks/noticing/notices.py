@@ -40,8 +40,8 @@ STRICT: Final = "strict"  # see `SharedPaths.is_strict`
 PROJECT: Final = "project"  # where relative paths start, if not in the current directory
 UNEDITED: Final = "unedited"  # the calls are those of a program that was written for one machine
 EARLY: Final = "early"  # the process has only prepared for calls
+LEFT_BEHIND: Final = "missed"  # a path that a job, or a detached script's plan, names as not sent
 # Only a detached script has these.
-LEFT_BEHIND: Final = "missed"  # a path that its plan names as not sent
 EXCLUDED: Final = "excluded"  # the same, because of the setting exclude
 LISTED: Final = "listed"  # a folder that lacks some of the user's files
 UNREACHED: Final = "unreached"  # an absolute path that its host cannot show; the mark is the reason
@@ -58,7 +58,7 @@ QUOTAS: Final = {
         (VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED, MAYBE_KEY, SHARED_GLOB), 64
     ),
     **dict.fromkeys((WARNING, MODULE, GLOBBED, RESPELT, MAYBE_RESPELT), 16),
-    **dict.fromkeys((URGENT, WROTE, RETURNED, PROGRAM, LIBRARY_PROGRAM), 8),
+    **dict.fromkeys((URGENT, WROTE, RETURNED, PROGRAM, LIBRARY_PROGRAM, LEFT_BEHIND), 8),
     **dict.fromkeys((ALL_VARIABLES, NO_DOTENV, STRICT, PROJECT, UNEDITED, EARLY), 1),
 }
 MAX_LINE_CHARS = 1_000

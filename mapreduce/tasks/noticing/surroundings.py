@@ -132,6 +132,8 @@ def serve_calls(*, is_unedited: bool) -> None:
 
 def has_news() -> bool:
     """Whether anything was noted since the last `take_notices`."""
+    if any(keys.sought for keys in _missed_keys):
+        return True
     return len(_warnings) != _told_warnings or (bool(_scope) and _scope[0].has_news)
 
 
@@ -155,7 +157,8 @@ def take_notices(work_dir: str) -> list[str]:
             *_of_folders(scope, host),
         ]
         found += of_files
-        found += [Notice(notices.LEFT_BEHIND, key, "", host) for key in list(_missed_keys[0].sought)]
+        for keys in _missed_keys:
+            found += [Notice(notices.LEFT_BEHIND, key, "", host) for key in list(keys.sought)]
         if of_files and scope.is_unedited:
             found.append(Notice(notices.UNEDITED, ""))
         folder = current_folder()

@@ -192,7 +192,7 @@ class WorkerScope:
 
     def _keep_shared_glob(self, use: PathUse) -> None:
         key = self.on_client(use.path), use.selection
-        is_new = use.selection not in (listings.ALL, listings.FOLDERS) and key not in self.shared_globs
+        is_new = listings.is_narrow(use.selection) and key not in self.shared_globs
         if is_new and len(self.shared_globs) < notices.QUOTAS[notices.SHARED_GLOB]:
             self.shared_globs[key] = listings.listing_mark(use.path, use.selection)
             self.has_news = True

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import json
 import os
+import shutil
+import subprocess
+import sys
 from contextlib import closing
 from pathlib import Path
 
 import pytest
 
 from mapreduce.engines.kept.directory import KeptDirectory
-from mapreduce.errors import InputError
+from mapreduce.errors import InputError, UsageError
 from mapreduce.extensions.each_and_launch.mentions import mentions_of
 from mapreduce.extensions.streaming.shipping import JobFiles
 from mapreduce.packing.specs.bundling import bundle, unbundle
+from mapreduce.packing.specs.held_back import listing_of
 from mapreduce.packing.specs.shipments import Shipment
 from mapreduce.packing.user_code.code import Code
 from mapreduce.system.key_files import HELD_BACK_FILE, MAX_KEY_BYTES, is_key_file
@@ -22,10 +26,15 @@ from mapreduce.system.sharing.readonly_paths import readonly_paths
 from mapreduce.system.sharing.share_advice import options_for
 from mapreduce.system.warning_lines import forget_warnings
 from mapreduce.tasks.caching.local_caches import LocalCaches
-from mapreduce.tasks.noticing import hooks, notices
-from mapreduce.tasks.noticing.judge import Rules, Weight, verdict_on
+from mapreduce.tasks.noticing import hooks, notices, surroundings
+from mapreduce.tasks.noticing.decoys import with_guard
+from mapreduce.tasks.noticing.judge import Rules, Weight, verdict_on, verdicts_on
 from mapreduce.tasks.noticing.missed_keys import MissedKeys
 from mapreduce.tasks.noticing.this_machine import ThisMachine
+from mapreduce.tasks.noticing.worker_scope import WorkerScope
+from mapreduce.tasks.temporary import script_start
+from p2p.extensions.each_and_launch.cli.each import _without_keys
+from p2p.extensions.each_and_launch.client.matching import matches_of
 from p2p.extensions.shares.client.manifest import Manifest
 from p2p.extensions.shares.client.readonly.source import Source
 from tests.p2p.extensions.shares.client.test_manifest import publish
@@ -47,6 +56,10 @@ def _project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def job_file() -> Code:
     return Code(job=b"", file=os.path.abspath("job.py"), sys_path=(os.getcwd(),))
+
+
+def real_keys(side_files: dict[str, str]) -> set[str]:
+    return {name for name in KEYS if name in side_files and os.path.samefile(side_files[name], name)}
 
 
 def shared_files(manifest: Manifest) -> set[str]:
@@ -142,8 +155,92 @@ def test_the_scripts_of_each_and_streaming_leave_key_files_behind(capsys: pytest
     assert set(mentions_of("python job.py shop/id_rsa").keys) == KEYS.keys() - {"shop/id_rsa"}
     files = JobFiles(["shop/id_rsa"], [], remote=True)
     files.command("python job.py")
-    assert KEYS.keys() & files.side_files.keys() == {"shop/id_rsa"}
+    assert real_keys(files.side_files) == {"shop/id_rsa"}
     assert "add -file shop/account.json" in capsys.readouterr().err
+
+
+def test_a_later_command_of_streaming_may_name_a_key_file() -> None:
+    files = JobFiles([], [], remote=True)
+    files.command("python job.py")
+    assert files.command("cat " + " ".join(KEYS)) == ("cat", *KEYS)
+    assert real_keys(files.side_files) == set(KEYS)
+    assert sorted(files.files) == sorted(files.side_files) == sorted(KEYS | OTHERS)
+
+
+def sent_by_each(command: str, *asked_for: str) -> dict[str, str]:
+    named = mentions_of(command)
+    side_files = {path: path for path in (*named.files, *asked_for)}
+    return _without_keys(side_files, named.keys, named.matched_keys, asked_for)
+
+
+@pytest.mark.parametrize(
+    ("command", "asked_for", "sent"),
+    [
+        ("python job.py", [], []),
+        ("python job.py", ["shop/id_rsa"], ["shop/id_rsa"]),
+        ("cat shop/*.json", ["shop/account.json"], ["shop/account.json"]),
+        ("cat shop/*.json shop/account.json", [], ["shop/account.json"]),
+        ("cat shop/*.pem", [], ["shop/server.pem"]),
+    ],
+)
+def test_each_sends_the_key_files_that_are_named(command: str, asked_for: list[str], sent: list[str]) -> None:
+    assert real_keys(sent_by_each(command, *asked_for)) == set(sent)
+
+
+def test_each_refuses_a_pattern_for_data_that_matches_a_key_file() -> None:
+    with pytest.raises(UsageError, match=r"--side-file shop/account\.json"):
+        sent_by_each("cat shop/*.json")
+
+
+def run_catching(source: str, folder: Path, variables: dict[str, str]) -> subprocess.CompletedProcess[str]:
+    """Run a script that swallows all errors."""
+    script = folder / "catching.py"
+    script.write_text(f"import glob, os, subprocess\ntry: {source}\nexcept Exception: pass")
+    command = [sys.executable, script.name]
+    env = os.environ | variables
+    return subprocess.run(command, cwd=folder, env=env, capture_output=True, text=True, check=False)
+
+
+@pytest.mark.parametrize(
+    ("source", "fails"),
+    [
+        ("open('shop/prod.env')", True),
+        ("os.system('cat <shop/prod.env')", True),
+        ("subprocess.run(['true', '--file=shop/prod.env'])", True),
+        ("open('shop/ca.pem'), os.listdir('shop'), subprocess.run('true')", False),
+    ],
+)
+def test_a_command_fails_if_it_uses_a_decoy(source: str, fails: bool, tmp_path: Path) -> None:
+    side_files = sent_by_each("python job.py")
+    (tmp_path / "shop").mkdir()
+    for name, path in side_files.items():
+        shutil.copy(path, tmp_path / name)
+    ended = run_catching(source, tmp_path, with_guard({}, str(tmp_path), side_files))
+    assert (ended.returncode, "--side-file shop/prod.env" in ended.stderr) == (fails, fails)
+
+
+@pytest.mark.parametrize(
+    ("source", "fails"),
+    [("open('shop/account.json')", True), ("glob.glob('shop/*.json')", True), ("glob.glob('shop/*')", False)],
+)
+def test_a_launched_script_fails_if_it_seeks_a_key_file(source: str, fails: bool, tmp_path: Path) -> None:
+    keys = matches_of(shared_paths(".")).keys
+    assert set(keys) == set(KEYS)
+    (tmp_path / "shop").mkdir()
+    (tmp_path / HELD_BACK_FILE).write_bytes(listing_of({key: key for key in keys})[HELD_BACK_FILE])
+    module_path = os.pathsep.join([*script_start.__path__, *sys.path])
+    ended = run_catching(source, tmp_path, {"PYTHONPATH": module_path})
+    assert (ended.returncode, "--share shop/account.json" in ended.stderr) == (fails, fails)
+
+
+def test_a_key_file_that_a_task_has_sought_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    missed = MissedKeys()
+    missed.sought.add("shop/prod.env")
+    monkeypatch.setattr(surroundings, "_missed_keys", [missed])
+    monkeypatch.setattr(surroundings, "_scope", [WorkerScope("/code", ())])
+    assert surroundings.has_news()
+    verdicts = verdicts_on(notices.parsed(surroundings.take_notices("/work")), ThisMachine(), Rules())
+    assert [(one.notice.subject, one.weight) for one in verdicts] == [("shop/prod.env", Weight.DIFFERENCE)]
 
 
 @pytest.mark.parametrize("exists", [False, True])

@@ -10,13 +10,28 @@ from __future__ import annotations
 import atexit
 import json
 import os
+import re
 import sys
 from typing import Any
+
+_WORD = re.compile(r"""[^\s'"=<>;&|()]+""")
 
 
 def _fail(message: str) -> None:
     os.write(2, os.fsencode(f"{message}\n"))
     os._exit(1)
+
+
+def _paths_in(event: str, arguments: tuple[Any, ...]) -> list[str]:
+    """Return the file that is opened, or the words for another program, which would read a decoy's text."""
+    if event == "open" and not isinstance(arguments[0], int):
+        return [os.fsdecode(arguments[0])]
+    if event == "os.system":
+        return _WORD.findall(os.fsdecode(arguments[0]))
+    if event == "subprocess.Popen":
+        words = list(map(os.fsdecode, arguments[1]))
+        return words + _WORD.findall(" ".join(words))
+    return []
 
 
 def _start() -> None:
@@ -28,12 +43,10 @@ def _start() -> None:
     names = set(map(os.path.basename, messages))
 
     def hear(event: str, arguments: tuple[Any, ...]) -> None:
-        if event != "open" or isinstance(arguments[0], int):
-            return
-        path = os.fsdecode(arguments[0])
-        if os.path.basename(path) in names and (message := messages.get(os.path.realpath(path))):
-            atexit.register(_fail, message)  # the script may catch the error
-            raise RuntimeError(message)
+        for path in _paths_in(event, arguments):
+            if os.path.basename(path) in names and (message := messages.get(os.path.realpath(path))):
+                atexit.register(_fail, message)  # the script may catch the error
+                raise RuntimeError(message)
 
     sys.addaudithook(hear)
     # Run the module that this one hides. If there is none, `site` expects just this ImportError.

@@ -18,7 +18,9 @@ from mapreduce.system.sharing.readonly_paths import readonly_paths, with_readonl
 from mapreduce.system.sharing.working_folder import WorkingFolder
 from mapreduce.tasks.child import shared_folder
 from mapreduce.tasks.noticing import differences, hooks, notices, other_spellings, surroundings
+from mapreduce.tasks.noticing.judge import Rules, verdicts_on
 from mapreduce.tasks.noticing.observer import Observer
+from mapreduce.tasks.noticing.this_machine import ThisMachine
 from mapreduce.tasks.noticing.tool_arguments import tools_arguments
 from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
@@ -196,3 +198,12 @@ def test_the_paths_on_the_command_line_count_only_for_an_installed_tool(worker, 
     monkeypatch.delitem(sys.modules, "ipykernel", raising=False)
     monkeypatch.setattr(sys, "argv", [main, "build", "Photos", "--with=a.csv,b.txt"])
     assert tools_arguments() == paths
+
+
+@pytest.mark.parametrize(("pattern", "missed"), [("*.json", ["credentials.json"]), ("*.txt", []), ("*", [])])
+def test_a_glob_in_a_shared_folder_misses_only_the_key_files_that_it_seeks(worker, pattern, missed):
+    Path("credentials.json").write_text("made up")
+    with worker() as lines:
+        glob.glob(pattern)
+    verdicts = verdicts_on(notices.parsed(lines), ThisMachine(), Rules(is_strict=True))
+    assert [verdict.notice.subject for verdict in verdicts] == missed

@@ -81,6 +81,13 @@ def test_a_life_starts_python_as_the_command_does() -> None:
     assert os.path.samefile(life.START_FOLDER, os.path.dirname(sitecustomize.__file__))
 
 
+def test_a_glob_names_the_key_file_that_a_shared_folder_lacks() -> None:
+    Path("sub/credentials.json").write_text("made up")
+    assert noticed(["."], lambda _: glob.glob("sub/*.json")) == [
+        (notices.LEFT_BEHIND, "sub/credentials.json")
+    ]
+
+
 def noticed(
     share: list[str], action: Callable[[LifeScope], object], **changes: object
 ) -> list[tuple[str, str]]:
