@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import time
 from collections.abc import Callable, Iterable, Iterator
@@ -130,13 +131,20 @@ def _by_name(snapshot: LaunchSnapshot) -> dict[str, Saved]:
 
 
 def let_expire(client: FileClient, job: str) -> None:
-    """Give an expiry to the saved files of a script that has ended, once they are fetched."""
-    for row in client.files(folder_of(job)):
-        if not row.expires_at_s:
+    """Give an expiry to the saved files of a script that has ended, once they are fetched.
+
+    The ring takes the same file under the same name for a repeated request, and changes nothing. So an index
+    is stored again, and a bale, which is read by its entry in the index, gets another name.
+    """
+    for name in [row.name for row in client.files(folder_of(job)) if not row.expires_at_s]:
+        entry = client.file(name)
+        if name.endswith("/index"):
+            content = io.BytesIO(client.read(name))
+            client.put(content, name, replicas=entry.replicas, replaces=True, ttl_s=SPARE_TTL_S)
+        else:
             now = time.time()
-            client.link(
-                replace(client.file(row.name), made_at_s=now, expires_at_s=now + SPARE_TTL_S), row.name
-            )
+            client.link(replace(entry, made_at_s=now, expires_at_s=now + SPARE_TTL_S), f"{name}-fetched")
+            client.remove(name)
 
 
 def remove_saved(client: FileClient, job: str) -> None:

@@ -45,7 +45,9 @@ class Ring:
 
     def _name(self, entry: Entry) -> None:
         self._may_fail()
-        self.names[entry.name] = entry
+        is_repeat = entry.name in self.names and self.names[entry.name].file == entry.file
+        if not is_repeat:
+            self.names[entry.name] = entry
         self._may_fail()
 
     def put(self, source: BinaryIO, name: str, *, ttl_s: float | None, **_: Any) -> tuple[Entry, int]:
