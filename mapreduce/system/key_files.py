@@ -31,6 +31,8 @@ KEY_ENDINGS = (".key", ".pem")  # certificates have these too, so the content de
 MAX_KEY_BYTES = 32 << 10  # room for the longest key and its certificates
 _NAMES = ("*.env", "id_rsa*", "id_ed25519*", "credentials*.json", "secrets.*")
 _KEY_NAME = re.compile("|".join(map(translate, _NAMES)), re.IGNORECASE)
+_MARK = re.compile(rb"PRIVATE KEY")
+_MARK_AND_KEY = re.compile(rb"PRIVATE KEY.{0,200}?[A-Za-z0-9+/]{40}", re.DOTALL)
 
 
 def is_key_name(name: str) -> bool:
@@ -48,11 +50,12 @@ def holds_private_key(path: str, size_bytes: int | None = None) -> bool:
     """Whether a path is a key file by its content. With `size_bytes`, it is known to be a regular file."""
     from mapreduce.system.changes.contents import read_range
 
+    sign = _MARK_AND_KEY if path.endswith(".py") else _MARK  # code that handles keys quotes their mark
     try:
         if size_bytes is None:
             status = os.stat(path)
             size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else 0
-        return 0 < size_bytes <= MAX_KEY_BYTES and b"PRIVATE KEY" in read_range(path, 0, size_bytes)
+        return 0 < size_bytes <= MAX_KEY_BYTES and bool(sign.search(read_range(path, 0, size_bytes)))
     except OSError:  # then it cannot be sent either
         return False
 

@@ -79,6 +79,13 @@ def test_a_large_file_that_mentions_a_key_is_data() -> None:
     assert not is_key_file("corpus.txt")
 
 
+def test_python_code_is_a_key_file_only_if_it_holds_the_key_itself() -> None:
+    Path("check.py").write_text('is_key = text.startswith("-----BEGIN PRIVATE KEY-----")')
+    Path("signer.py").write_text(f'KEY = """-----BEGIN PRIVATE KEY-----\n{"madeUp" * 10}\n"""')
+    with closing(Manifest(shared_paths("."), print)) as manifest:
+        assert shared_files(manifest) & {"check.py", "signer.py"} == {"check.py"}
+
+
 def test_a_package_travels_without_its_key_files() -> None:
     for files in (bundle(job_file()).files, Shipment(job_file()).code.files):
         assert files.keys() == {*OTHERS, HELD_BACK_FILE}
