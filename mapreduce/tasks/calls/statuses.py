@@ -2,15 +2,20 @@
 
 A *refusal* is an answer that asks for a wait. Within the bounds below that is a *free wait*: it uses no try.
 
-======================================  =========================================================
-the status is                           the row
-======================================  =========================================================
-429, 503 or 529, with `Retry-After`     waits as long as that says
-429 or 529 without it                   waits 1 s, and then twice as long each time
-any other from 400 to 499               is *lasting*, unless its meaning is that it may pass
-======================================  =========================================================
+====================================  ===================  ==========================================
+the status is                         the answer           so
+====================================  ===================  ==========================================
+429, 503 or 529, with `Retry-After`   `is_refusal`         the row waits as long as that says
+429 or 529 without it                 `is_refusal`         it waits 1 s, and then twice as long
+one of `OF_ROW`                       `refuses_row`        another attempt would get the same answer
+401 or 402                            `refuses_account`    no wait would end the outage
+any other, such as 403                none of these        it may concern the machine or the model
+====================================  ===================  ==========================================
 
-`mapreduce.system.http_errors` reads an HTTP client's error. Users and libraries wrap that error in others.
+A status only saves time. It is no evidence against a row: a proxy may answer 404 to all, and one site 401.
+
+`mapreduce.system.http_errors` reads a client's error, and turns a service's own codes into these statuses.
+Users and libraries wrap that error in others.
 """
 
 from __future__ import annotations
@@ -20,13 +25,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from mapreduce.system.http_errors import http_error_in
+from mapreduce.system.http_errors import UNAUTHORIZED, UNPAID, http_error_in
 
-__all__ = ["Answer", "Waits", "answer_in", "looks_like_outage", "waiting_line"]
+__all__ = ["UNAUTHORIZED", "UNPAID", "Answer", "Waits", "answer_in", "looks_like_outage", "waiting_line"]
 
 REFUSING = (429, 503, 529)
 BUSY = (429, 529)
-UNAUTHORIZED, UNPAID = 401, 402
+# What the request names is missing, or the request is malformed or too large.
+OF_ROW = (400, 404, 405, 406, 410, 411, 413, 414, 415, 416, 422)
 # A timeout, a conflict, a lock, "too early", and a request that a proxy has dropped.
 MAY_PASS = (408, 409, 423, 425, 429, 499)
 # A service that keeps saying 0 must not be asked in a tight loop, and its row must reach its bound.
@@ -53,8 +59,18 @@ class Answer(NamedTuple):
         return self.status in BUSY or (self.status in REFUSING and self.asked_s is not None)
 
     @property
-    def is_lasting(self) -> bool:
+    def refuses_row(self) -> bool:
         """See the module's table."""
+        return self.status in OF_ROW and self.asked_s is None
+
+    @property
+    def refuses_account(self) -> bool:
+        """See the module's table."""
+        return self.status in (UNAUTHORIZED, UNPAID)
+
+    @property
+    def is_lasting(self) -> bool:
+        """Whether the service has understood the request and said no, so that a pause would not help."""
         return 400 <= self.status < 500 and self.status not in MAY_PASS and self.asked_s is None
 
 
@@ -134,7 +150,9 @@ def _cause_of(error: BaseException, unix_time: float, most: int) -> Answer:
         if isinstance(error, BaseExceptionGroup):
             each = most // (len(error.exceptions) + 1)
             answers = (_cause_of(one, unix_time, each) for one in error.exceptions)
-            return min(answers, key=lambda answer: answer.is_lasting)
+            return min(
+                answers, key=lambda answer: (answer.is_lasting, answer.refuses_row, answer.refuses_account)
+            )
         if error.__cause__ is None:
             break
         error = error.__cause__
