@@ -34,6 +34,7 @@ from mapreduce.errors import (
     TaskFailed,
     UsageError,
 )
+from mapreduce.interfaces.datasets.columns.misspelt import check_joined_columns
 from mapreduce.interfaces.datasets.compiling.compiler import Compiler
 from mapreduce.interfaces.datasets.compiling.flows import Flow, RightTable, is_plain_file
 from mapreduce.interfaces.datasets.logical.left_columns import may_rename, outline_of
@@ -175,6 +176,7 @@ class Groundwork:
     def __enter__(self) -> Self:
         check_caches(self._ends)  # before an earlier job stores results
         self.begin()
+        check_joined_columns(in_order(self._ends, lambda node: () if self._is_stored(node) else node.parents))
         self._readings = table_readings.readings_for(self._session, _nodes_of_job(self._session, self._ends))
         find_layouts(self._session, self._ends)
         try:

@@ -93,3 +93,51 @@ def test_a_typo_in_a_field_of_large_json_files_is_reported_before_the_job(verb, 
     assert not capfd.readouterr().err
     verb(rows, "msec")
     assert "no column 'msec' (did you mean 'ms'?)" in capfd.readouterr().err
+
+
+def titles():
+    Path("titles.csv").write_text("Source Name,title\na,First\n")
+    return rr.read_csv("titles.csv")
+
+
+@pytest.mark.parametrize("broadcast", [False, True])
+@pytest.mark.parametrize(
+    ("join", "place"),
+    [
+        (lambda paid, **how: paid.join(titles(), "ms", right_on="titel", **how), "its right table"),
+        (lambda paid, **how: titles().join(paid, "titel", right_on="ms", **how), "its left table"),
+        (lambda paid, **how: paid.select("ms").join(titles(), "titel", right_on="title", **how), "its left"),
+        (lambda paid, **how: paid.keep().join(rr.items([{"a": 1}]), "titel", **how), "its right table"),
+        (lambda paid, **how: paid.join(titles().top(1, "titel"), "ms", right_on="title", **how), "a table"),
+    ],
+)
+def test_a_name_that_known_columns_lack_fails_a_join_before_any_call(join, place, broadcast, capfd):
+    with pytest.raises(rr.JobDefinitionError, match=f"{place}.* has no column 'titel'"):
+        join(rr.items(range(6)).map(costly), broadcast=broadcast).count()
+    assert "row 0" not in capfd.readouterr().err
+
+
+def in_folder():
+    Path("table/source_name=a").mkdir(parents=True)
+    Path("table/source_name=a/1.csv").write_text("n,m\n1,2\n")
+    return rr.read_csv("table")
+
+
+def without_columns():
+    rr.items([{"source_name": "b"}]).filter(lambda _: False).write_parquet("table")
+    return rr.read_parquet("table").union(rr.items([{"source_name": "a"}]))
+
+
+@pytest.mark.parametrize(
+    "right",
+    [
+        titles,
+        in_folder,
+        without_columns,
+        lambda: rr.items([{"n": 1}]).filter(lambda row: row.setdefault("source_name", "a")),
+        lambda: rr.items([{"n": 1}] * 1_000 + [{"source_name": "a"}], per_task=2_000),
+    ],
+)
+def test_a_join_finds_a_key_that_the_known_columns_may_miss(right):
+    left = rr.items(["a"]).map(lambda name: {"source_name": name})
+    assert left.join(right(), "source_name").count() == 1
