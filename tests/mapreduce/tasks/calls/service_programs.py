@@ -1,13 +1,13 @@
 """Draws jobs that label rows with a troubled service, on one day or on several."""
 
-import asyncio
-import time
+import json
 from dataclasses import dataclass
 from random import Random
 
 import ringreduce as rr
 
-from tests.mapreduce.tasks.calls.troubled_service import SAYS, Trouble, raise_for, send
+from tests.mapreduce.tasks.calls.service_client import fallback_of, function_of, is_key
+from tests.mapreduce.tasks.calls.troubled_service import Trouble
 
 REJECTIONS = (400, 400, 404, 422, 403, 500, "connection", "plain")
 # A passing trouble never has a status that refuses the row: no rule could tell that from a bad row.
@@ -23,46 +23,6 @@ FORMS = {
 }
 
 
-def label_of(key):
-    return key * key
-
-
-def function_of(port, method, overlap, call_s, slow_key):
-    def ask(argument):
-        keys = argument if method == "map_batches" else [argument]
-        rr.task.counters["labelled"] += len(keys)
-        return keys, send(port, "call", keys), call_s * (30 if slow_key in keys else 1)
-
-    def returned(keys, answer):
-        if answer:
-            raise_for(*answer)
-        rows = [(key, label_of(key)) for key in keys]
-        return rows[0] if method == "map" else rows
-
-    def label(argument):
-        keys, answer, wait_s = ask(argument)
-        time.sleep(wait_s)
-        return returned(keys, answer)
-
-    async def label_later(argument):
-        keys, answer, wait_s = ask(argument)
-        await asyncio.sleep(wait_s)
-        return returned(keys, answer)
-
-    return label_later if overlap == "async" else label
-
-
-def fallback_of(port, method):
-    def unlabelled(argument, error):
-        assert SAYS in str(error)
-        keys = argument if method == "map_batches" else [argument]
-        send(port, "fallback", keys)
-        rows = [(key, None) for key in keys]
-        return rows[0] if method == "map" else rows
-
-    return unlabelled
-
-
 @dataclass(frozen=True)
 class Day:
     keys: list
@@ -75,10 +35,11 @@ class Labelling:
     source: str
     method: str
     overlap: str
+    kind: str
     options: dict
     call_s: float
     slow_key: int
-    is_in_chain: bool
+    before: str  # the method that makes its rows, if any
     layout: str
     bad: dict  # the form of each bad row's error
     days: list
@@ -107,10 +68,11 @@ class Labelling:
             chance.choice(["items", "one-row tasks", "one task", "file"]),
             method,
             overlap,
+            "async" if overlap == "async" else chance.choice(["function", "function", "class"]),
             options,
             chance.choice([0.0, 0.002, 0.002]),
             chance.randrange(count),
-            chance.random() < 0.3,
+            chance.choice(["", "", "", "", "map", "filter", "flat_map"]),
             layout,
             bad,
             days,
@@ -125,16 +87,29 @@ class Labelling:
         return "cache" in self.options
 
     def dataset(self, day, port, folder):
+        function = function_of(port, self.method, self.kind, self.call_s, self.slow_key)
+        apply = getattr(self._keys(day.keys, folder), self.method)
+        rows = apply(function, fallback=fallback_of(port, self.method), **self.options)
+        return rows.map(tuple) if self.before else rows
+
+    def _keys(self, keys, folder):
+        match self.before:
+            case "map":
+                return self._source(keys, folder).map(abs)
+            case "filter":  # a row that it drops is no witness
+                return self._source([one for key in keys for one in (-1, key)], folder).filter(is_key)
+            case "flat_map":
+                threes = [keys[at : at + 3] for at in range(0, len(keys), 3)]
+                return self._source(threes, folder).flat_map(list)
+        return self._source(keys, folder)
+
+    def _source(self, rows, folder):
         if self.source == "file":
-            (folder / "in").write_text("".join(f"{key}\n" for key in day.keys))
-            rows = rr.read(folder / "in").map(int)
-        else:
-            per_task = {"items": None, "one-row tasks": 1, "one task": len(day.keys)}[self.source]
-            rows = rr.items(day.keys, per_task=per_task)
-        rows = rows.map(abs) if self.is_in_chain else rows
-        function = function_of(port, self.method, self.overlap, self.call_s, self.slow_key)
-        rows = getattr(rows, self.method)(function, fallback=fallback_of(port, self.method), **self.options)
-        return rows.map(tuple) if self.is_in_chain else rows
+            (folder / "in").write_text("".join(f"{row}\n" for row in rows))
+            return rr.read(folder / "in").map(json.loads)
+        return rr.items(
+            rows, per_task={"items": None, "one-row tasks": 1, "one task": len(rows)}[self.source]
+        )
 
 
 def _bad_rows(chance, count):

@@ -13,8 +13,9 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
-from tests.mapreduce.tasks.calls.service_programs import Day, Labelling, label_of
-from tests.mapreduce.tasks.calls.troubled_service import SAYS, SCALE, Service
+from tests.mapreduce.tasks.calls.service_client import SAYS, label_of
+from tests.mapreduce.tasks.calls.service_programs import Day, Labelling
+from tests.mapreduce.tasks.calls.troubled_service import SCALE, Service
 from tests.seeds import seeds
 
 FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))

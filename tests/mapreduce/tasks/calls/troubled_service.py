@@ -4,7 +4,6 @@ It runs in a thread of the test, so all workers meet one state. Its durations ar
 """
 
 import json
-import os
 import socket
 import threading
 import time
@@ -13,32 +12,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from ringreduce import task
-
 SCALE = 0.005
-SAYS = "the service says"
-
-
-class Answer(Exception):
-    def __init__(self, text, status, headers):
-        super().__init__(text)
-        self.status, self.headers = status, headers
-
-
-def send(port, kind, keys):
-    """Return what the service answers a worker: nothing, or the arguments of `raise_for`."""
-    with socket.socket(type=socket.SOCK_DGRAM) as line:
-        line.settimeout(60)
-        machine = task._directory  # each job has its own on each machine
-        line.sendto(json.dumps([kind, machine, os.getpid(), keys]).encode(), ("127.0.0.1", port))
-        return json.loads(line.recv(1000))
-
-
-def raise_for(cause, form, wait_s):
-    text = f"{SAYS}: {cause}"
-    if isinstance(form, str):
-        raise {"connection": ConnectionError, "plain": ValueError}[form](text)
-    raise Answer(text, form, {} if wait_s is None else {"retry-after-ms": str(1000 * wait_s)})
 
 
 @dataclass(frozen=True)
