@@ -12,7 +12,8 @@ filter       True or False; a list with the row, if the function has changed and
 A fresh result is opened from its pickle too. So later functions cannot tell it from a stored one, and a
 result that could never be reused fails the first call, and not the next run.
 
-What a fallback gives is never stored, so the next run calls the function for just those rows.
+What a fallback gives is never stored, so the next run calls the function for just those rows. The
+rows of a batch are independent, so one that has failed for good is halved until only its bad rows are left.
 
 `redo` tests only entries from before the run, so a result that fails the test again is not computed twice.
 
@@ -24,14 +25,15 @@ Shell: runs user code, and opens the cache's pickles.
 from __future__ import annotations
 
 import pickle
-from collections.abc import Callable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from mapreduce.context import task
-from mapreduce.errors import JobDefinitionError, JobError
+from mapreduce.errors import JobDefinitionError, JobError, TaskFailed
 from mapreduce.instances import step_end
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.columns import short_repr
@@ -57,6 +59,7 @@ __all__ = ["CachedCalls", "Lookup"]
 T = TypeVar("T")
 _MISSING: Any = object()
 MAX_NOTES = 1_000  # a version with more gets none of what its calls read
+STORED_ROWS = 4  # so many are kept as witnesses
 
 
 class Miss(NamedTuple):
@@ -83,6 +86,7 @@ class _Shared:
         has_looked_up, has_called: Some row has been looked up here, and some row computed.
         wants_sample: The next result is to be stored as a note too, for messages.
         noted: These reads have their notes already.
+        found, stored_rows: So many rows have had a stored result, and these are some of them.
     """
 
     def __init__(self, folders: Folders, cached: Cached) -> None:
@@ -92,6 +96,14 @@ class _Shared:
         self.has_looked_up = self.has_called = False
         self.wants_sample = not cached.stored_notes or bool(cached.refused_tags)
         self.noted: set[Read] = set()
+        self.found = 0
+        self.stored_rows: deque[RowSnapshot] = deque(maxlen=STORED_ROWS)
+
+    def note_found(self, row: Any) -> None:
+        """Keep ever fewer of the rows with a stored result: that is cheap, and they lie far apart."""
+        self.found += 1
+        if self.found.bit_count() == 1 and (snapshot := RowSnapshot(row)).is_complete:
+            self.stored_rows.appendleft(snapshot)
 
 
 _shared: dict[tuple[Folders, Cached], _Shared] = {}
@@ -243,6 +255,37 @@ class CachedCalls:
             else:
                 yield from self._rows_of(row, self._opened(old[key]) if key in old else result)
 
+    def halves(self, lookup: Lookup, error: BaseException) -> list[Lookup]:
+        """Return two calls for the missing rows of a batch that has failed; none if it must stay whole."""
+        misses = list(lookup.missing.items())
+        has_crashed = type(error) is TaskFailed  # its halves would end further processes, and have no tries
+        # The result for a row that the failed call has changed would be stored under the old row's key.
+        if len(misses) < 2 or has_crashed or not all(self._has_key(miss.row, key) for key, miss in misses):
+            return []
+        middle = len(misses) // 2
+        return [_lookup_of(dict(misses[:middle])), _lookup_of(dict(misses[middle:]))]
+
+    def joined(self, lookup: Lookup, of_halves: Iterable[Any]) -> Iterator[Any]:
+        """Yield the results of a batch, given those of its `halves` in their order."""
+        results = dict(zip(lookup.missing, map(RowSnapshot, of_halves), strict=True))
+        self.count_reused(len(lookup.rows) - len(results))
+        for key, stored in zip(lookup.keys, lookup.stored, strict=True):
+            yield results[key].copy() if stored is _MISSING else stored  # equal rows must not share an object
+
+    @property
+    def stored_rows(self) -> list[Any]:
+        """Copies of some rows of the step that have a stored result, and so can be witnesses."""
+        return [snapshot.copy() for snapshot in self._shared.stored_rows]
+
+    def has_fallen_back(self, keys: Iterable[bytes]) -> bool:
+        """Whether all these rows have fallen back with evidence, in some run of this version."""
+        return all(_or_fail_job(self._store.has_fallen_back, key) for key in keys)
+
+    def note_fallen_back(self, keys: Iterable[bytes]) -> None:
+        """These rows have failed for good where and while others worked."""
+        if new := [key for key in keys if not self.has_fallen_back((key,))]:
+            _or_fail_job(self._store.add_fallen, new)
+
     # -- stored results --------------------------------------------------------------------------------
 
     def look_up(self, row: Any) -> tuple[Sequence[Any], bytes | None] | None:
@@ -284,6 +327,8 @@ class CachedCalls:
         if self._cached.refused_tags:
             entries = [one for one in entries if not has_tag(one.result, self._cached.refused_tags)]
         result, loading = self._first_loading(entries)
+        if loading and self._fallback is not None:
+            self._shared.note_found(row)
         if self._redo is None or not loading or not self._needs_redo(loading[0]):
             return result, loading
         latest = _or_fail_job(partial(self._store.entries, wants_latest=True), keys)
@@ -345,7 +390,9 @@ class CachedCalls:
         try:
             return self.results_of(lookup, self._compute(lookup.missing))
         except GivenUp as given_up:
-            return self.fallen_back(lookup, given_up)
+            if not (halves := self.halves(lookup, given_up.error)):
+                return self.fallen_back(lookup, given_up)
+        return self.joined(lookup, chain.from_iterable(map(self._computed_rows, halves)))
 
     def _compute(self, misses: dict[bytes, Miss]) -> dict[bytes, bytes]:
         """Make one call, store its results, and return their pickles by key."""
@@ -454,6 +501,10 @@ class CachedCalls:
 
     def _refuse(self, problem: str) -> NoReturn:
         _fail_job(JobDefinitionError(f"{self._place} {problem}"))
+
+
+def _lookup_of(misses: dict[bytes, Miss]) -> Lookup:
+    return Lookup([miss.row for miss in misses.values()], list(misses), [_MISSING] * len(misses), misses)
 
 
 def _shared_for(cached: Cached) -> _Shared:

@@ -20,6 +20,7 @@ __all__ = [
     "Summary",
     "entries_of_notes",
     "entry_of",
+    "fallen_entry",
     "first_results",
     "is_sound",
     "summed",
@@ -80,6 +81,11 @@ def entries_of_notes(version: bytes, notes: Iterable[str]) -> list[Entry]:
     """Return the content of a table that only adds notes. It lists its version by a tombstone."""
     text = json.dumps(dict.fromkeys(notes, ""))
     return [entry_of(INGREDIENTS_KEY, version, 0, text.encode()), entry_of(_NO_ROW, version, 0, REPLACED)]
+
+
+def fallen_entry(key: bytes, version: bytes) -> Entry:
+    """Return the entry which says that a row has fallen back: a tombstone, under a key that no row has."""
+    return entry_of(xxh3_128_digest(b"fell back" + key), version, 0, REPLACED)
 
 
 def first_results(

@@ -16,7 +16,7 @@ import threading
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, TypeVar
 from weakref import WeakSet
 
 from mapreduce.context import task
@@ -33,6 +33,7 @@ from mapreduce.tasks.caching.result_entries import (
     Stored,
     Summary,
     entry_of,
+    fallen_entry,
     is_sound,
 )
 from mapreduce.tasks.caching.result_logs import LOG, LogWriter
@@ -45,6 +46,8 @@ MAX_RESULT_BYTES = 900 << 20  # a row of SQLite has at most a billion
 TABLES_MEMORY_BYTES = 48 << 20  # for the pages of all tables; the index of a million rows fits
 LIST_EVERY_S = 0.005  # quicker calls cost less than the listing that might save them
 MAX_LISTINGS = 20  # for one lookup, if files keep vanishing
+
+_T = TypeVar("_T")
 
 
 class CacheFull(JobError):
@@ -167,10 +170,22 @@ class Store:
         Raises:
             EnvironmentFailed: the cache cannot be read.
         """
+        return self._read(self._entries, keys, wants_latest)
+
+    def has_fallen_back(self, key: bytes) -> bool:
+        """Whether `add_fallen` has got this row's key, for this version. It raises like `entries`."""
+        return self._read(self._has, fallen_entry(key, self._version))
+
+    def _has(self, entry: Entry) -> bool:
+        if self._listed_at is None or entry.key in self._unlisted:
+            self._list()
+        return entry in self._unverified(entry.key)
+
+    def _read(self, reading: Callable[..., _T], *arguments: object) -> _T:
         with self._lock:
             for _ in range(MAX_LISTINGS):
                 try:
-                    return self._entries(keys, wants_latest)
+                    return reading(*arguments)
                 except (OSError, sqlite3.Error) as error:  # most likely a file was sealed or merged
                     self._listed_at = None
                     problem = str(error)
@@ -197,16 +212,19 @@ class Store:
             found += [entry for key in keys[1:] for entry in self._of_key(key)]
         return found
 
-    def _of_key(self, key: bytes) -> list[Entry]:
+    def _unverified(self, key: bytes) -> list[Entry]:
         entries = self._logs.find(key)
         for table in self._tables.values():
             try:
                 entries += table.find(key)
             except DamagedTable:
                 self._has_met_damage = True
+        return entries
+
+    def _of_key(self, key: bytes) -> list[Entry]:
         found = []
         tombstones = []
-        for entry in entries:
+        for entry in self._unverified(key):
             if not is_sound(entry):
                 self._has_met_damage = True
             elif entry.result == REPLACED:
@@ -272,15 +290,24 @@ class Store:
         # The tombstones come last: a torn write must not hide a result that nothing has replaced.
         new += [entry_of(old.key, old.version, old.time_ns, REPLACED) for old in replaced]
         with self._lock:
-            try:
-                self._writer.append([self._ingredients_with(notes), *new] if notes else new)
-            except OSError as error:
-                raise self._full(error.strerror) from None
-            if self._listed_at is not None:
-                self._unlisted.update(key for key, _ in entries)
+            self._append([self._ingredients_with(notes), *new] if notes else new, (key for key, _ in entries))
             self._largest_bytes = max(self._largest_bytes, sum(sizes))
             self._added_bytes += sum(sizes)
             self._adds += 1
+
+    def add_fallen(self, keys: Iterable[bytes]) -> None:
+        """Note that the rows with these keys have fallen back, or raise `CacheFull`."""
+        new = [fallen_entry(key, self._version) for key in keys]
+        with self._lock:
+            self._append(new, (entry.key for entry in new))
+
+    def _append(self, entries: list[Entry], keys: Iterable[bytes]) -> None:
+        try:
+            self._writer.append(entries)
+        except OSError as error:
+            raise self._full(error.strerror) from None
+        if self._listed_at is not None:
+            self._unlisted.update(keys)
 
     def sync(self) -> None:
         """End an attempt: make its results durable, and let them be sealed. It may raise `CacheFull`."""

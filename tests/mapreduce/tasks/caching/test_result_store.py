@@ -389,3 +389,20 @@ def test_a_result_that_replaces_one_in_another_table_does_not_count_again(tmp_pa
     for tables in ([first, second, third], [first + third, second], [first, second + third]):
         paths = [result_tables.write_table(str(tmp_path), entries) for entries in tables]
         assert sum(result_tables.summary_of_table(path).rows for path in paths) == 2
+
+
+def test_a_fallen_row_is_remembered_for_its_version_and_has_no_result(cache: Cache) -> None:
+    cache.log(0)
+    store = cache.store()
+    assert not store.has_fallen_back(key(1))
+    store.add_fallen([key(1)])
+    assert store.has_fallen_back(key(1))
+    store.close()
+    for _ in range(2):  # in a log, and in a table
+        assert [cache.store().has_fallen_back(key(row)) for row in range(3)] == [False, True, False]
+        assert not cache.store(NEW, OLD).has_fallen_back(key(1))
+        assert cache.rows() == [0]
+        assert cache.settle() == 1
+    cache.log(1)
+    assert cache.rows() == [0, 1]
+    assert not cache.warnings

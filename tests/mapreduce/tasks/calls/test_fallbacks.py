@@ -186,8 +186,8 @@ def test_under_redo_the_old_result_wins(options, size):
 
 
 def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
-    rows = rr.items([1, 2], per_task=2).map_batches(lambda _: 1 / 0, cache="c", fallback=lambda *_: [0])
-    with pytest.raises(rr.JobDefinitionError, match="got 2 rows, and gave 1 result"):
+    rows = rr.items([1, 2], per_task=2).map_batches(lambda _: 1 / 0, cache="c", fallback=lambda *_: [])
+    with pytest.raises(rr.JobDefinitionError, match="got 1 row, and gave 0 results"):
         rows.collect()
 
 
