@@ -8,9 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
 
-__all__ = ["MOST_ROWS", "counter_names", "fallback_warnings", "why_nothing_works"]
+__all__ = ["FELL_BACK", "MOST_ROWS", "counter_names", "fallback_warnings", "fallen_rows", "why_nothing_works"]
 
 MOST_ROWS = 10  # so many may fall back without any sign that the function can work
+FELL_BACK = "fell back"  # it begins the reason of such a row in the list of `bad_records=`
 
 _FALLEN = "ringreduce: fell back\t"
 _RESULTS = "ringreduce: has results\t"
@@ -48,6 +49,11 @@ def fallback_warnings(counters: Mapping[str, int]) -> list[str]:
         f"warning: {_place(function)} gave {rows:,} {'row' if rows == 1 else 'rows'} to its fallback"
         for function, rows in _fallen(counters)
     ]
+
+
+def fallen_rows(counters: Mapping[str, int]) -> int:
+    """Count the rows that have gone to any fallback of a job."""
+    return sum(rows for _, rows in _fallen(counters))
 
 
 def _fallen(counters: Mapping[str, int]) -> Iterator[tuple[str, int]]:

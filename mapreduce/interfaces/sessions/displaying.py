@@ -1,4 +1,4 @@
-"""What a session shows of its jobs: progress, messages, skipped rows, and one report of them all.
+"""What a session shows of its jobs: progress, messages, skipped rows, and one report and list of them all.
 
 Shell: writes to stderr and to the report.
 """
@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.fallback_counts import FELL_BACK
 from mapreduce.interfaces.sessions.naming import JobNames
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.damage import SKIPPED
@@ -48,7 +49,7 @@ class Watch:
         self._total: dict[str, Any] = {}
         self._traces: deque[JobTrace] = deque(maxlen=MAX_TRACES)
         self._page_due_s = 0.0
-        self._is_page_stale = False
+        self._is_page_stale = self._has_listed = False
         check_reports(options.get("report"), None, ())
         warning_lines.begin_session()
 
@@ -94,15 +95,19 @@ class Watch:
                     options["on_part"] = self._reporter.end_bar
             listing = given.get("bad_records")
             if listing is None and self._may_skip(job) and not job.kept_names:  # a list would prevent reuse
-                from mapreduce.system.work_directory import WorkDirectory
-
-                listing = options["bad_records"] = os.path.join(
-                    stack.enter_context(WorkDirectory()), "skipped"
-                )
+                listing = options["bad_records"] = _temporary_list(stack)
                 options["on_message"] = lambda text: (
                     None if isinstance(text, CutListLine) else self.tell(text)
                 )
+            elif listing is not None and self._has_listed and _has_lines(listing):  # a job would replace it
+                whole, own = os.fspath(listing), _temporary_list(stack)
+                listing = options["bad_records"] = own
+                options["on_message"] = lambda text: self.tell(
+                    text.replace(own, whole) if isinstance(text, CutListLine) else text
+                )
+                stack.callback(_append, own, whole)
             yield options
+            self._has_listed = True
             if skipped := reports[-1]["counters"].get("bad_records"):
                 self._show(plain_lines(_skipped_text(skipped, listing)))
             for name, remedy in _LEFT_OUT.items():
@@ -164,11 +169,28 @@ def _is_quiet() -> bool:
     return is_quiet()
 
 
+def _temporary_list(stack: ExitStack) -> str:
+    from mapreduce.system.work_directory import WorkDirectory
+
+    return os.path.join(stack.enter_context(WorkDirectory()), "skipped")
+
+
+def _has_lines(path: Any) -> bool:
+    return os.path.isfile(path) and os.path.getsize(path) > 0
+
+
+def _append(source: str, target: str) -> None:
+    if _has_lines(source):
+        with open(source, "rb") as lines, open(target, "ab") as file:
+            file.writelines(lines)
+
+
 def _skipped_text(count: int, listing: Any) -> str:
     text = f"{warning_lines.PREFIX}skipped {counted(count, 'bad record')}"
     if listing is not None and os.path.isfile(listing):
         with suppress(OSError), open(listing, encoding="utf-8", errors="replace") as file:
-            first = next((line for line in file if f"\t{SKIPPED}: " not in line), "")
+            others = f"\t{SKIPPED}: ", f"\t{FELL_BACK}: "
+            first = next((line for line in file if not any(one in line for one in others)), "")
             place, _, problem = first[:500].rstrip("\n").partition("\t")
             if place:
                 return f"{text}; the first at {place}: {problem}"

@@ -15,7 +15,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import EnvironmentFailed, OutputError
-from mapreduce.fallback_counts import fallback_warnings
+from mapreduce.fallback_counts import fallback_warnings, fallen_rows
 from mapreduce.interfaces.sessions.job_ownership import is_owned
 from mapreduce.packing.specs.options import JobOptions, output_style
 from mapreduce.packing.specs.step_inputs import paths_of_steps
@@ -102,6 +102,7 @@ def write_reports(
     view = handle.status()
     has_failed = view.failure is not None
     count = view.counters.get("bad_records", 0) + view.counters.get(DAMAGED_FILES, 0)
+    count += fallen_rows(view.counters)
     for line in [*layout_warnings(view.counters), *damage_warnings(view.counters)]:
         tell(line)
     if not has_failed:  # else the count lacks the unfinished tasks
