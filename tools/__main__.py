@@ -28,6 +28,7 @@ _PARTS_OF_OTHERS = (
     "tools.checks.engines.overhead",
     "tools.checks.engines.scale",
     "tools.checks.mutation.resident",
+    "tools.checks.services.",
     "tools.checks.stand_in.",
     "tools.release.compat.",
 )
