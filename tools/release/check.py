@@ -57,6 +57,7 @@ PARTS: Mapping[str, Sequence[str]] = {
     "dask": (*_PYTHON, "tools.checks.engines", "dask"),
     "table": (*_PYTHON, "tools.chaos", "table", "--runs", "1"),
     "programs": (*_PYTHON, "tools.release.compat", "programs"),
+    "services": (*_PYTHON, "tools.checks.services"),
     "races": (*_PYTHON, "tools.checks.shares", "races"),
     "arm": (*_PYTHON, "tools.checks.arm"),
     "chaos": (*_PYTHON, "tools.chaos", "ci"),
