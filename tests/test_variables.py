@@ -20,6 +20,7 @@ PAGE = (ROOT / "docs/reference/commands.md").read_text("utf-8").split("## Enviro
 VARIABLE = re.compile(r"\bRINGREDUCE_[A-Z_]*[A-Z]\b")
 # Only ringreduce's own processes pass these to each other.
 INTERNAL = {
+    "RINGREDUCE_DECOYS",
     "RINGREDUCE_FORCE_DIVISION",
     "RINGREDUCE_HOOK",
     "RINGREDUCE_LAUNCHED_AS",

@@ -157,7 +157,7 @@ def _credential_spans(text: str, *, spares_settings: bool) -> list[tuple[int, in
 
 
 def _without_spans(text: str, spans: Sequence[tuple[int, int]]) -> str:
-    kept = []
+    kept: list[str] = []
     at = 0
     for start, end in spans:
         if start > at or not kept:

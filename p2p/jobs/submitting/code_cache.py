@@ -24,8 +24,8 @@ spec. Later only its keepers may know it, so they *lease* its archives: they kee
 are in use (`p2p.files.job_inputs`).
 
 This peer drops no blocks while it may have missed a lease: while it may lack names or jobs (`is_behind`),
-just after its start, or while a member is too old, and so may send none. Each removal checks again what
-is needed, and an unfinished job whose spec cannot be read needs everything.
+or just after its start. Each removal checks again what is needed, and an unfinished job whose spec cannot be
+read needs everything.
 
 A folder's last use is its modification time, which survives a restart.
 

@@ -149,10 +149,6 @@ def test_no_drop_relies_on_a_doubtful_holder(about: dict[str, Any]) -> None:
     assert verdict("abc", peers_of("abc", **about), recorded="ab") is None
 
 
-def test_nothing_is_dropped_beside_a_peer_of_the_release_that_drops_by_places() -> None:
-    assert verdict("abc", peers_of("abcd", d=("level", "27"))) is Wait.FOR_PEERS
-
-
 def random_members(rng: random.Random) -> list[Member]:
     zones = rng.choice(([""], ["x", "y"], ["x", "x", "y", "z", ""]))
     return [

@@ -47,7 +47,7 @@ class AllOptions(SimpleNamespace):
 
 def fullest() -> Member:
     some: Any = AllOptions
-    config = some(resources=some(amounts={"gpu": 1}), zone="", join=())
+    config = some(resources=some(amounts={"gpu": 1}), zone="", join=(), is_unnamed=False)
     with mock.patch.object(runner, "Swim", some):
         me = runner._swim(config, some(id="a"), some(address="a:1", bulk_address="a:2"), (), "disk").me
     later = {keys[0]: "1" for groups in SET_LATER.values() for keys in groups}

@@ -92,9 +92,9 @@ def test_votes_of_both_releases_are_not_mixed(former: Path, tmp_path: Path) -> N
 
 
 def test_a_newer_identity_is_refused_and_left_as_it_is(tmp_path: Path) -> None:
-    newer = b'{"format": 2, "name": "me"}'
+    newer = b'{"format": 3, "name": "me"}'
     (tmp_path / NODE_FILE).write_bytes(newer)
-    with pytest.raises(DataDirectoryUnusable, match=r"node\.json has format 2, and this release reads .* 1:"):
+    with pytest.raises(DataDirectoryUnusable, match=r"node\.json has format 3, and this release reads .* 2:"):
         start(tmp_path)
     assert (tmp_path / NODE_FILE).read_bytes() == newer
 

@@ -449,7 +449,7 @@ _OF_LAUNCHES = (
 )
 
 _OF_MONTHS = (
-    Plant("reboots-repaired", "no absent peer is waited for", _answers(absences, "_wait_s", 0.0), "month"),
+    Plant("reboots-repaired", "no absent peer is waited for", _answers(absences, "wait_s", 0.0), "month"),
     Plant(
         "outputs-not-awaited",
         "an absent peer's outputs are lost",

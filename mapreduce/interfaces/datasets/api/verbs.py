@@ -6,8 +6,8 @@ Keys are compared and ordered as in Python; see `mapreduce.records.values.key_by
 
 A verb that only picks or moves rows has two ways. The one for Python rows defines the answer. The one for
 Arrow columns is faster and keeps their types. Where it cannot give the same rows, it raises `BadValue`: a
-function changes its row, or a shuffle would have to unify tables. The action then takes the first way, as it
-does if a peer is too old for the second. Only a key of column names lets tables be unified, as in a join.
+function changes its row, or a shuffle would have to unify tables. The action then takes the first way. Only a
+key of column names lets tables be unified, as in a join.
 
 A program asks for the second way: by a key of column names, or by a source that `keeps_types`. Behind `read`
 and `items`, released programs rely on the first: their products would overflow in a column that stays int32.

@@ -74,7 +74,7 @@ def read_csv(
 
     Raises:
         InputError: the files are missing, or need other options.
-        JobDefinitionError: an option is wrong, or a peer is too old to check the types.
+        JobDefinitionError: an option is wrong.
     """
     _check_options("read_csv", Csv, options)
     if options.get("header", True) is not True:

@@ -33,7 +33,7 @@ CASES = [
     ("class Mine(rr.Warc): pass", "Mine()", "ca25a041"),
     ("class Mine(rr.WholeFile): pass", "Mine()", "e9ec8386"),
     ("class Mine(rr.TotalOrder): pass", "Mine(sample=5)", "055a022f"),
-    ("class Mine(rr.Job): pass", "Mine(mapper, params={'n': 1})", "81830ea1"),
+    ("class Mine(rr.Job): pass", "Mine(steps={'main': rr.Step(mapper=mapper)}, params={'n': 1})", "0c5fc39a"),
     ("class Mine(rr.Step): pass", "Mine(mapper=mapper, divisible=True)", "d1c866dd"),
     ("class Mine(rr.Text):\n def __setstate__(self, state): pass", "Mine()", "0ebb9188"),
     ("@dataclass(frozen=True)\nclass Mine(rr.Csv):\n extra: int = 1", "Mine(extra=2)", "6572b982"),

@@ -45,7 +45,7 @@ def test_the_classes_of_a_broadcast_table_travel_with_its_join(tmp_path: Path) -
 
 def test_a_pickle_that_names_an_unsent_class_fails_and_names_it(tmp_path: Path) -> None:
     output, runs = run(tmp_path, r"rr.items([b'ccrawl\nPage\n.']).map(pickle.loads).count()")
-    assert "'Page'" in output
+    assert "Page" in output
     assert "move it to a module" in output
     assert runs == 1
 

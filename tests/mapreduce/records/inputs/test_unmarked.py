@@ -89,7 +89,7 @@ def test_records_that_end_with_zero_bytes_may_look_like_utf_16(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("reader", [Text, Json, WholeFile, lambda named: Csv(encoding=named)], ids=range(4))
-@pytest.mark.parametrize(("stored", "named"), permutations([*WIDE, "utf-32-le", "utf-32-be"], 2))
+@pytest.mark.parametrize(("stored", "named"), list(permutations([*WIDE, "utf-32-le", "utf-32-be"], 2)))
 def test_lines_in_another_width_or_byte_order_than_the_named_one_are_refused(
     tmp_path: Path, reader, stored: str, named: str
 ) -> None:

@@ -8,6 +8,7 @@ import io
 import json
 import lzma
 import random
+import re
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
@@ -156,7 +157,7 @@ def test_another_format_is_never_skipped(name: str) -> None:
     for skips in (False, True):
         with pytest.raises(InputError, match=f"^in/{name}") as caught:
             counting(reader).run("in", inline=True, skip_damaged_files=skips)
-        assert "damaged" not in str(caught.value)
+        assert not re.search("is damaged|skip.damaged", str(caught.value))
 
 
 def test_zstd_with_a_dictionary_is_not_damaged() -> None:

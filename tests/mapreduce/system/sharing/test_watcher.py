@@ -131,7 +131,7 @@ def test_a_write_through_a_memory_map_is_seen(tmp_path: Path) -> None:
 def test_a_change_by_another_machine_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     device = tmp_path.stat().st_dev
     mounts = f"36 35 {os.major(device)}:{os.minor(device)} / /home rw - nfs4 server:/home rw"
-    monkeypatch.setattr("mapreduce.system.sharing.events.read_in", lambda *_: mounts)
+    monkeypatch.setattr("mapreduce.system.mount_table.bytes_in", lambda *_: mounts.encode())
     monkeypatch.setattr(INotify, "read", mock.Mock(return_value=[]))
     with Watcher(tmp_path) as watcher:
         watcher.changes()

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 from msgspec import msgpack
 
-from mapreduce.extensions.each_and_launch.receiving import Receiver
 from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.warning_lines import forget_warnings
 from p2p.cli.jobs.following import FollowOptions
@@ -290,14 +289,6 @@ def test_an_output_directory_gets_the_changes_instead(run, tmp_path):
     texts = [(tmp_path / "results" / name).read_text() for name in names]
     assert texts == ["in/x", "../data/d", "_SUCCESS", "old a"]
     assert json.loads((tmp_path / "results/_CHANGES").read_text()) == ["removed", "a"]
-
-
-def test_a_client_that_knows_no_record_fails(run):
-    run.start(".")
-    write(run.life / "a", "script")
-    receiver = Receiver()
-    assert not list(receiver.files(run.rows()))
-    assert "0.7 or later" in receiver.failures[0]
 
 
 def test_nothing_is_deleted_if_the_copy_of_a_conflict_does_not_fit(run, monkeypatch):
