@@ -26,7 +26,6 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from mapreduce.system.http_errors import UNAUTHORIZED, UNPAID, http_error_in
-from mapreduce.system.wait_scale import WAIT_SCALE
 
 __all__ = ["UNAUTHORIZED", "UNPAID", "Answer", "Waits", "answer_in", "looks_like_outage", "waiting_line"]
 
@@ -37,11 +36,11 @@ OF_ROW = (400, 404, 405, 406, 410, 411, 413, 414, 415, 416, 422)
 # A timeout, a conflict, a lock, "too early", and a request that a proxy has dropped.
 MAY_PASS = (408, 409, 423, 425, 429, 499)
 # A service that keeps saying 0 must not be asked in a tight loop, and its row must reach its bound.
-SHORTEST_WAIT_S = 1.0 * WAIT_SCALE
+SHORTEST_WAIT_S = 1.0
 # A longer wait means that a quota is used up, and the user should hear of that.
 LONGEST_WAIT_S = 300.0
 ASKED_WAITS_S = 900.0
-GUESSED_WAITS_S = 120.0 * WAIT_SCALE
+GUESSED_WAITS_S = 120.0
 MAX_ERRORS = 1_000  # that one error may wrap
 
 # The libraries are not imported, so their errors are known by the names of their classes.
