@@ -32,6 +32,6 @@ Why it is safe
 7. Results are bytes to all but the tasks. Only `kept --show` looks into their pickles, and runs no code.
 8. A version notes what its calls have read (`reads`). A change of that gets a warning. A result for which its
    worker lacked something is not used once the run has failed for that, and the job sends it.
-9. A *fallen entry* says that a row has fallen back while others worked. It is no result: the row is called
-   again, and only needs no witness. It holds for one version, and to lose it costs only that witness.
+9. An entry may say that a row has fallen back while others worked. It is no result: the row is called
+   again, and only needs no new evidence. It holds for one version, and to lose it costs only a few calls.
 """

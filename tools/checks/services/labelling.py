@@ -16,9 +16,9 @@ def label(client: str, port: int, row: int) -> object:
     return ask(client, port, row, rr.task._directory)
 
 
-def main(client: str, port: str, rows: str, way: str, peer: str = "") -> None:
+def main(client: str, port: str, rows: str, way: str, on: str = "") -> None:
     """Label so many rows, in "slots" or "threads"."""
-    with rr.session(on=peer) if peer else rr.session(workers=2):
+    with rr.session(on=on) if on else rr.session(workers=2):
         labels = rr.items(range(int(rows))).map(
             partial(label, client, int(port)),
             cache=client,
@@ -30,4 +30,7 @@ def main(client: str, port: str, rows: str, way: str, peer: str = "") -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:])
+    except rr.JobError as error:
+        sys.exit(str(error))

@@ -59,7 +59,8 @@ class Night:
         arguments = [self.service.client, str(self.port), str(rows), self.way]
         variables = dict(os.environ)
         if self.ring is not None:
-            arguments.append(self.ring.peers[0])
+            arguments.append("ring")
+            variables["RINGREDUCE_PEER"] = self.ring.peers[0]
             variables["RINGREDUCE_KEYS"] = str(self.ring.keys_directory)
         command = [sys.executable, "-m", "tools.checks.services.labelling", *arguments]
         return subprocess.run(
