@@ -1,16 +1,30 @@
 """Judges a job by how many rows have gone to a `fallback=`, for both engines.
 
-Tasks count those rows, and whether any other has a result. Counters are exact, and a leader sees them without
-opening the job. It judges them at the end of a stage, before the job can replace an earlier output.
+Tasks count those rows, and whether the function has worked. Counters are exact, and a leader sees them
+without opening the job.
+
+`mapreduce.tasks.calls.holds` lets no row fall back where nothing works, with one exception: with one attempt,
+a task cannot wait for others if that would repeat an earlier function. So the counts are also judged at the
+end of a stage, before the job can replace an earlier output.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
 
-__all__ = ["FELL_BACK", "MOST_ROWS", "counter_names", "fallback_warnings", "fallen_rows", "why_nothing_works"]
+__all__ = [
+    "FELL_BACK",
+    "MOST_ROWS",
+    "UNPROVEN_ROWS",
+    "counter_names",
+    "fallback_warnings",
+    "fallen_rows",
+    "has_worked",
+    "why_nothing_works",
+]
 
 MOST_ROWS = 10  # so many may fall back without any sign that the function can work
+UNPROVEN_ROWS = 50  # after so many without any success, other parts of the input are tried
 FELL_BACK = "fell back"  # it begins the reason of such a row in the list of `bad_records=`
 
 _FALLEN = "ringreduce: fell back\t"
@@ -49,6 +63,11 @@ def fallback_warnings(counters: Mapping[str, int]) -> list[str]:
         f"warning: {_place(function)} gave {rows:,} {'row' if rows == 1 else 'rows'} to its fallback"
         for function, rows in _fallen(counters)
     ]
+
+
+def has_worked(counters: Mapping[str, int]) -> bool:
+    """Whether a task's counters show that a function with a fallback works."""
+    return any(name.startswith(_RESULTS) for name in counters)
 
 
 def fallen_rows(counters: Mapping[str, int]) -> int:

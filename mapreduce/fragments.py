@@ -6,15 +6,22 @@ from enum import Enum, IntEnum
 from typing import NamedTuple
 
 __all__ = [
+    "OUTAGE_ATTEMPTS",
     "FailedCall",
     "Fragment",
+    "Hold",
     "Imposed",
     "RestRequest",
     "Restart",
     "TapeExtent",
     "Trial",
     "gets_new_process",
+    "outage_pause_s",
 ]
+
+OUTAGE_ATTEMPTS = 12  # their pauses add up to two minutes
+LONGEST_OUTAGE_PAUSE_S = 15.0
+NEW_PROCESS_EVERY = 4  # attempts in an outage; each new process may load a model
 
 
 class TapeExtent(NamedTuple):
@@ -68,6 +75,30 @@ class Trial(IntEnum):
     RAISED = 9  # in a step with a fallback, where an error needs no witness
 
 
+class Hold(IntEnum):
+    """Why an attempt has ended with held rows, or how they go on; see `mapreduce.engines.protocol.held_rows`.
+
+    The values travel between peers. An attempt is told `WAITS`, `OUTAGE` or one of the last three.
+    """
+
+    NONE = 0
+    WAITS = 1  # for a witness
+    UNSCOUTED = 2  # no row has worked on the machine, and the task may have more
+    UNPROVEN = 3  # none of those has worked either
+    FOUND = 4  # one has
+    STALE = 5  # good rows fail in a process in which calls have succeeded
+    OUTAGE = 6  # they fail in a new one too
+    REFUSED = 7  # and its service refuses the account
+    SCOUT = 8
+    LAST = 9  # the step has no other rows left
+    EXCUSED = 10  # it has too few to need evidence
+
+
+def outage_pause_s(outages: int) -> float:
+    """Return how long an attempt pauses that has found an outage, as the last of so many in succession."""
+    return 0.0 if outages < 2 else min(LONGEST_OUTAGE_PAUSE_S, 2.0 ** min(outages - 2, 30))
+
+
 class FailedCall(NamedTuple):
     """The call that has ended an attempt. The task's later attempts are told of it.
 
@@ -83,6 +114,9 @@ class FailedCall(NamedTuple):
         function: It has failed in the chain's function with this number.
         trial: It is a `Trial`.
         witness_row: A trial tries the task's rows from this one on, or has ended at this one.
+        hold: It is a `Hold`. With any but `NONE` the call is held, and `tries` counts the outages instead.
+        rows: So many rows are held with it, or are left in its task behind a scout.
+        is_once: They must not be called again, so they stay with their stash.
     """
 
     row: int
@@ -95,6 +129,9 @@ class FailedCall(NamedTuple):
     function: int = 0
     trial: int = Trial.NONE
     witness_row: int = 0
+    hold: int = Hold.NONE
+    rows: int = 0
+    is_once: bool = False
 
     @property
     def is_of_trial(self) -> bool:
@@ -103,7 +140,13 @@ class FailedCall(NamedTuple):
 
     def needs_new_process(self, max_attempts: int) -> bool:
         """See `gets_new_process`."""
-        return gets_new_process(self.tries, max_attempts)
+        return not self.hold and gets_new_process(self.tries, max_attempts)
+
+    @property
+    def ends_process(self) -> bool:
+        """Whether a new process may end the outage that this reports."""
+        is_due = self.hold == Hold.OUTAGE and self.tries % NEW_PROCESS_EVERY == 1
+        return is_due or self.hold in (Hold.STALE, Hold.REFUSED)
 
 
 def gets_new_process(failures: int, max_attempts: int) -> bool:

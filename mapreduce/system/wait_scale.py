@@ -5,6 +5,9 @@ Shell: reads the environment.
 
 import os
 
-__all__ = ["WAIT_SCALE"]
+__all__ = ["scaled"]
 
-WAIT_SCALE = float(os.environ.get("RINGREDUCE_WAIT_SCALE") or 1)
+
+def scaled(wait_s: float) -> float:
+    """Return how long to wait instead."""
+    return wait_s * float(os.environ.get("RINGREDUCE_WAIT_SCALE") or 1)

@@ -18,9 +18,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.engines.local.recorder import Recorder
-from mapreduce.engines.local.stage import LocalStage, death, final_error, out_of_time
+from mapreduce.engines.local.stage import LocalStage, death, final_error, held_error, out_of_time
 from mapreduce.errors import RanTooLong
-from mapreduce.fragments import TapeExtent
+from mapreduce.fragments import FailedCall, TapeExtent
 from mapreduce.planned import PlannedJob
 from mapreduce.system.masks import Mask
 from mapreduce.system.plain_text import coloured_lines
@@ -163,6 +163,8 @@ class LocalAttempts:
         if stage.fragments is not None:
             stage.pool.resume(now)
             stage.fragments.divisions.resume_quick()
+            if stage.fragments.held:
+                stage.fragments.held.go_on({""}, has_gaps=bool(stage.fragments.divisions.gaps()))
         stage.streak.wake(now)
         self._hand_out_tasks(stage)
         self._hand_out_fragments(stage, now)
@@ -227,6 +229,8 @@ class LocalAttempts:
                     stage.status = event.status
                 if not stage.is_fragment(event.task, event.attempt):
                     stage.bytes_of[event.task] = event.bytes_read
+            case TaskError(call=FailedCall() as call) if call.hold:
+                self._held(stage, child, event, call)
             case TaskError():
                 self._failed(stage, child, event)
             case ChildDied():
@@ -241,6 +245,16 @@ class LocalAttempts:
                 replay(event.record)
             case Printed():
                 self.on_message(coloured_lines(event.text))
+
+    def _held(self, stage: LocalStage, child: Any, error: TaskError, call: FailedCall) -> None:
+        why = stage.rows_held(error, call, child.pid)
+        if not (why or call.tries):  # it only waits
+            self.recorder.returned(error.task, error.attempt)
+            return
+        self.totals.failed_attempts += 1
+        self.recorder.failed(error, child)
+        if why:
+            raise held_error(stage, error, why) from self.executor.failure
 
     def _failed(self, stage: LocalStage, child: Any, error: TaskError) -> None:
         self.totals.failed_attempts += 1

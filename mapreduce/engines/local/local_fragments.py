@@ -10,15 +10,18 @@ from collections import Counter
 from contextlib import suppress
 from dataclasses import replace
 from itertools import count
+from math import inf
 from typing import TYPE_CHECKING, cast
 
 from mapreduce.engines.local.held_inputs import HeldInputs
 from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.engines.protocol.failed_calls import FailedCalls, given_up_limit
+from mapreduce.engines.protocol.held_rows import HeldRows
 from mapreduce.engines.protocol.task_pool import TaskPool
-from mapreduce.fragments import RestRequest, TapeExtent
+from mapreduce.fallback_counts import has_worked
+from mapreduce.fragments import FailedCall, RestRequest, TapeExtent
 from mapreduce.plan import Split
-from mapreduce.reports.traces.journal import has_read_no_record
+from mapreduce.reports.traces.journal import has_read_no_record, records_read
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, StepSetup, TaskDone, TaskSaved
 from mapreduce.tasks.division.rest_requests import request_path, request_rest
@@ -40,10 +43,18 @@ class LocalFragments:
     """
 
     def __init__(
-        self, setup: StepSetup, kind: str, pool: TaskPool, skip_limit: int, has_fallback: bool = False
+        self,
+        setup: StepSetup,
+        kind: str,
+        pool: TaskPool,
+        skip_limit: int,
+        has_fallback: bool = False,
+        *,
+        is_in_order: bool = False,
     ) -> None:
         self.divisions = Divisions(pool, skip_limit)
         self.calls = FailedCalls(pool, setup.max_attempts, given_up_limit(skip_limit, has_fallback))
+        self.held = HeldRows(pool, setup.max_attempts, is_in_order=is_in_order)
         self.numbers: dict[tuple[int, int], int] = {}
         self._setup = setup
         self._kind = kind
@@ -65,7 +76,10 @@ class LocalFragments:
         tried = self._failures[gap.task, fragment.start] + 1
         source, _ = self._tapes[gap.task][gap.source]
         order = MapOrder(gap.task, attempts[gap.task], source, number=tried, fragment=fragment)
-        return replace(order, failed_calls=self.calls.among(gap.task, fragment.start, fragment.stop))
+        return replace(order, failed_calls=self._told(gap.task, fragment.start, fragment.stop))
+
+    def _told(self, task: int, start: int, stop: float = inf) -> tuple[FailedCall, ...]:
+        return self.calls.among(task, start, stop) + self.held.told(task, "", start, stop)
 
     def saved(self, report: TaskDone | TaskSaved) -> None:
         """Take a tape, and remove those that it replaces."""
@@ -82,6 +96,7 @@ class LocalFragments:
         tapes[number] = Split(report.path, "a tape", 0, report.bytes_out, report.bytes_out), report.tape
         self.divisions.add(report.task, number, report.tape)
         self.divisions.review(report.task)
+        self.held.advanced("", has_worked=report.tape.start < report.tape.stop)
 
     def taped(self, report: TaskDone) -> None:
         """An attempt has ended with a tape."""
@@ -116,7 +131,7 @@ class LocalFragments:
             order,
             number=self._pool.granted[task],
             tapes=tuple([self._tapes[task][number][0] for number in self.divisions.tapes_of(task)]),
-            failed_calls=self.calls.among(task, self.divisions.replayed_rows(task)),
+            failed_calls=self._told(task, self.divisions.replayed_rows(task)),
         )
 
     def ask(self, attempts: list[int], now: float) -> None:
@@ -135,6 +150,7 @@ class LocalFragments:
         """A task is committed: remove its tapes, and let go of the tasks that have waited for it."""
         task = report.task
         self.calls.finished(task, "", has_rows=not has_read_no_record(report.measures))
+        self.held.finished(task, "", records_read(report.measures), has_worked=has_worked(report.counters))
         for number, (tape, _) in self._tapes.pop(task, {}).items():
             self.divisions.remove(task, number)
             discard(tape.path)

@@ -157,7 +157,8 @@ class Recorder:
         self.granted(task, attempt, worker)
 
     def returned(self, task: int, attempt: int) -> None:
-        """A worker died before it began this attempt."""
+        """A worker died before it began this attempt, or its rows wait for another."""
+        self._live.pop((task, attempt), None)
         self._attempts -= 1
         self._now().returned(self._id(task, attempt))
 

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, cast
 from mapreduce.engines.protocol.failure_streaks import FailureStreak
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.errors import Cause, JobError, RanTooLong, error_named
-from mapreduce.fragments import FailedCall, Restart
+from mapreduce.fragments import FailedCall, Hold, Restart
 from mapreduce.plan import task_name
 from mapreduce.reports.report.progress import Progress
 from mapreduce.tasks.common.orders import (
@@ -64,6 +64,7 @@ class LocalStage:
         self._has_fallback = has_fallback
         self._skip_limit = skip_limit
         self._resuming: set[int] = set()  # these tasks are to retry a call
+        self._held_by: dict[int, int] = {}  # these tasks wait for a witness in a child
         self.setup = setup
         self.orders = orders
         self.kind = task_kind(orders[0])
@@ -108,6 +109,7 @@ class LocalStage:
 
         def suits(task: int) -> bool:  # another child may have what this one lacked
             is_new = self._is_limited or str(child) not in self.pool.avoids(task)
+            is_new &= self._is_limited or self._held_by.get(task, child) == child
             return self.streak.admits(task) and (is_new or next(passed) >= MAX_PASSED)
 
         (task,) = (
@@ -118,6 +120,7 @@ class LocalStage:
         self.pool.grant(task, task, _HERE, 0, 0.0)
         self.attempts[task] += 1
         self._resuming.discard(task)
+        self._held_by.pop(task, None)
         self._resume_retries()
         return task, self.attempts[task]
 
@@ -127,7 +130,12 @@ class LocalStage:
 
         if self.fragments is None:
             self.fragments = LocalFragments(
-                self.setup, self.kind, self.pool, self._skip_limit, self._has_fallback
+                self.setup,
+                self.kind,
+                self.pool,
+                self._skip_limit,
+                self._has_fallback,
+                is_in_order=self._is_limited,
             )
             for report in filter(None, self.reports):
                 self.fragments.done(report)
@@ -196,6 +204,16 @@ class LocalStage:
             self.pool.failed(task, _HERE, counts=False, resume_at=now + LAST_TRY_S if is_deferred else 0.0)
         self._resuming.add(task)
         return tried
+
+    def rows_held(self, error: TaskError, call: FailedCall, child: int) -> str:
+        """An attempt has ended with held rows. Return why the job fails; "" if it goes on."""
+        fragments = self.dividing()
+        attempt = self.pool.attempts[fragments.numbers.pop((error.task, error.attempt), error.task)]
+        if call.hold == Hold.WAITS:
+            self._held_by[error.task] = child
+        return fragments.held.ended(
+            attempt, call, error.message, "", {""}
+        ) or fragments.held.why_nothing_works({""}, has_gaps=bool(fragments.divisions.gaps()))
 
     @property
     def has_call_to_retry(self) -> bool:
@@ -295,6 +313,19 @@ def final_error(stage: LocalStage, error: TaskError, tried: int, max_attempts: i
     final = final_failure(failure, stage.setup.step, kind, error.task, tried, max_attempts)
     named = error_named(final.kind, final.message, with_source_lines(final.details))
     return named.because(Cause(error.cause))
+
+
+def held_error(stage: LocalStage, error: TaskError, why: str) -> JobError:
+    """Return the error that ends a job whose held rows cannot fall back, for this reason."""
+    from mapreduce.engines.protocol.failures import held_failure
+    from mapreduce.engines.protocol.outcome import Failure
+    from mapreduce.reports.report.tracebacks import with_source_lines
+
+    failure = Failure(
+        kind=error.kind, message=error.message, details=error.traceback, position=error.position
+    )
+    final = held_failure(failure, stage.setup.step, why)
+    return error_named(final.kind, final.message, with_source_lines(final.details))
 
 
 def out_of_time(

@@ -146,7 +146,8 @@ class Divisions:
         """Return the rows that no attempt has taken."""
         found = []
         for task in self._pool.suspended:
-            taken = sorted(one.fragment for one in self._pool.of_task(task) if one.fragment is not None)
+            running = [one.fragment for one in self._pool.of_task(task) if one.fragment is not None]
+            taken = sorted(running + self._pool.held_rows.get(task, []))
             quick_end = self._tapes[task].quick_end
             for gap in self._tapes[task].gaps:
                 # The task can go on only behind the last fragment, or it would repeat that one's calls.

@@ -15,6 +15,7 @@ __all__ = [
     "NO_ROOM",
     "blame_disk",
     "final_failure",
+    "held_failure",
     "is_discarded",
     "is_for_lack_of_room",
     "is_innocent",
@@ -95,3 +96,11 @@ def final_failure(
     if failure.kind == FailureKind.INPUT_ERROR:
         return failure  # it names the file and the position itself
     return replace(failure, message=f"{where}{on}{at}: {failure.message}")
+
+
+def held_failure(failure: Failure, step: str, why: str) -> Failure:
+    """Turn the failure of a held row into the job's. Its message ends with the function's error."""
+    at = f" at {failure.position}" if failure.position else ""
+    on = f" on {failure.node}" if failure.node else ""
+    message = f"step {step!r}{on}{at}: {why}: {failure.message}"
+    return replace(failure, kind=FailureKind.TASK_FAILED, message=message)

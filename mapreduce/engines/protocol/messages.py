@@ -221,6 +221,9 @@ class CallFailure(Struct, frozen=True, array_like=True):
     function: UInt = 0
     trial: UInt = 0
     witness_row: UInt = 0
+    hold: UInt = 0
+    rows: UInt = 0
+    is_once: bool = False
 
     @property
     def call(self) -> FailedCall:

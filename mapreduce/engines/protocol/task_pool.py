@@ -124,6 +124,7 @@ class TaskPool:
         self.finished_count = 0
         self.homes_version = 0
         self.suspended: dict[int, None] = {}
+        self.held_rows: dict[int, list[Fragment]] = {}  # of divided tasks
         self._held: set[int] = set()
         self._paused: list[tuple[float, int]] = []
         self._running: dict[int, list[int]] = {}
@@ -318,14 +319,26 @@ class TaskPool:
             del self.suspended[task]
             self._requeue(task, 0.0)
 
-    def hold(self, task: int) -> None:
-        """Keep a task from waiting again when its attempts end."""
+    def hold(self, task: int, rows: Fragment | None = None) -> None:
+        """Keep a task from waiting again when its attempts end, or only these rows from being granted."""
+        if rows is None:
+            self._held.add(task)
+        else:
+            self.held_rows.setdefault(task, []).append(rows)
+
+    def set_aside(self, task: int) -> None:
+        """Hold a task that waits."""
+        self._leave_waiting(task)
+        self.states[task] = TaskState.GRANTED
         self._held.add(task)
 
-    def release(self, task: int) -> None:
+    def release(self, task: int, rows: Fragment | None = None) -> None:
         """Undo `hold`."""
-        self._held.discard(task)
-        self._requeue(task, 0.0)
+        if rows is None:
+            self._held.discard(task)
+            self._requeue(task, 0.0)
+        elif rows in self.held_rows.get(task, ()):
+            self.held_rows[task].remove(rows)
 
     def resume(self, now: float) -> bool:
         """Requeue the tasks whose pause is over; return True if there are any."""

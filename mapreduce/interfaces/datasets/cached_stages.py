@@ -18,7 +18,6 @@ from mapreduce.interfaces.datasets.chains import Stage, as_csv_rows
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.calls.current import current_caller
-from mapreduce.tasks.calls.fallbacks import Fallback
 from mapreduce.tasks.division.task_functions import Transform
 
 if TYPE_CHECKING:
@@ -48,8 +47,8 @@ class CachedStage(Stage):
         if self.takes_csv_rows:
             rows = as_csv_rows(rows)
         if self.call.method == "map_batches":
-            return calls.of_batches(self.batched(rows))
-        return calls.of_rows(rows)
+            return self._holding(calls.of_batches, self.batched(rows))
+        return self._holding(calls.of_rows, rows)
 
     def stored_results(self) -> CachedCalls | None:
         """See `RowFunction.stored`. All rows must pass the chain while it looks for a column in them."""
@@ -65,7 +64,7 @@ class CachedStage(Stage):
 
         call = self.call
         caller = current_caller()
-        fallback = Fallback(call, caller) if call.fallback and caller else None
+        fallback = caller and caller.fallback_of(call)
         calls = CachedCalls(
             self.cached,
             call.method,

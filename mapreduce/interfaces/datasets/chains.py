@@ -131,6 +131,15 @@ class Stage:
         """Return the stage's rows, given those before it."""
         return self._passed(*self._callable(), as_csv_rows(rows) if self.takes_csv_rows else rows)
 
+    def _holding(self, transform: Transform, arguments: Iterator[Any]) -> Iterator[Any]:
+        """Stand for the `transform` of rows or batches, beneath which a fallback may hold some."""
+        caller = current_caller()
+        if caller is None or (fallback := caller.fallback_of(self.call)) is None:
+            return transform(arguments)
+        from mapreduce.tasks.calls.holding import Holding
+
+        return Holding(transform, fallback, caller).results(iter(arguments))
+
     def _callable(self, *, is_cached: bool = False) -> tuple[Call, Callable[[Any], Any], InnerCall | None]:
         """Return the call, its prepared function, and what repeats that. `skip:N` asks for each row."""
         call, function = self.call, self.prepared()
@@ -175,6 +184,9 @@ class Stage:
             rows = chain(caller.counted(self.call, rows := iter(rows)), rows)
         if inner is None:
             return self.results_of(call, function, rows)
+        if inner.fallback is not None:
+            transform = partial(self.results_of, replace(call, arguments=1), inner)
+            return transform(rows) if inner.is_cached else self._holding(transform, rows)
         rows = iter(rows)
         followed = self.results_of(replace(call, arguments=1), inner, inner.while_followed(rows))
         return chain(followed, self.results_of(call, function, rows))
@@ -290,7 +302,9 @@ class Chain:
         rows = self._rows_of(records)
         caller = current_caller()
         run = None if caller is None else caller.run
-        if run is None:
+        if caller is not None and run is None and caller.scout is not None:
+            caller.scout.take(partial(self._applied, slice(self._users_span().stop)), rows)
+        elif run is None:
             rows = self._applied(slice(None), rows)
         else:
             span = self._users_span()
@@ -431,6 +445,8 @@ class Chain:
     def spans_files(self) -> bool:
         """Whether the engine is to call it once for all files of a task, instead of once for each."""
         batched = [stage for stage in self.stages if stage.call.method == "map_batches"]
+        if self.takes_single_rows and any(stage.call.fallback for stage in self.stages):
+            return True  # the next file may have a held row's witness
         return self.joins_files or (bool(batched) and all(stage.spans_files for stage in batched))
 
     @staticmethod

@@ -224,7 +224,12 @@ class Journal:
 
 def has_read_no_record(measures: bytes) -> bool:
     """Whether an attempt's measures show that it has got no record."""
+    return len(measures) >= MEASURES.size and not records_read(measures)
+
+
+def records_read(measures: bytes) -> int:
+    """Return how many records an attempt has got; 0 if its measures do not say."""
     if len(measures) < MEASURES.size:
-        return False
+        return 0
     _started_at, _read_s, _took_s, _cpu_s, records_in, *_ = MEASURES.unpack_from(measures)
-    return not records_in
+    return int(records_in)

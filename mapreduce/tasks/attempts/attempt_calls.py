@@ -26,6 +26,7 @@ from mapreduce.tasks.common.call_marks import CallMark
 from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, SampleOrder, TaskSaved, task_kind
 from mapreduce.tasks.division.forcing import forcing
 from mapreduce.tasks.division.pace import LONG_CALL_S
+from mapreduce.tasks.division.task_functions import calls_of
 
 __all__ = ["AttemptCalls", "ParentLink"]
 
@@ -75,6 +76,8 @@ class AttemptCalls(AttemptSample, ABC):
             mapper=next((number for number, one in enumerate(mapping) if one is step), 0),
             declaration=None if step.is_declared_by_run and whole in OF_STATE else step.divisible,
             is_lenient=isinstance(order, MapOrder | SampleOrder) and self._skips_errors,
+            multiple=calls_of(step.mapper).multiple if step.has_fallback else 1,
+            may_hold=setup.max_attempts > 0 and not isinstance(order, SampleOrder),
             is_forced=forcing(order.task, 0) is not None,
         )
         caller = Caller(call_setup, self)
@@ -104,6 +107,8 @@ class AttemptCalls(AttemptSample, ABC):
         """How many records its functions have got. A window's calls are ahead of the reader's position."""
         if isinstance(self._order, ReduceOrder):
             return self._done.records_in
+        if (rows := self.caller.rows_before_held) is not None:
+            return rows
         behind = sum(window.finished_ahead for window in self.caller.windows.values())
         return (taken_input(self)[0] or self._records_read) + behind
 

@@ -95,6 +95,8 @@ class AttemptDivision(AttemptCalls):
         self._is_at_work = True
         if isinstance(order, SampleOrder) or not isinstance(function, TaskFunction):
             yield
+            if self.caller.scout is not None:
+                self.caller.scout.end()
             return
         is_reducer = isinstance(order, ReduceOrder) and function.calls.transform is None
         self._divider = divider = Divider(
@@ -113,8 +115,8 @@ class AttemptDivision(AttemptCalls):
                 yield
         finally:
             divider.end()
-        if self.caller.trial is not None:
-            self.caller.trial.end()
+        if self.caller.search is not None:
+            self.caller.search.end()
         divider.replay.check_end(order.split.name if isinstance(order, MapOrder) else "a partition")
         self._done.tape, self._summary = divider.outcome() or (None, None)
 

@@ -10,6 +10,7 @@ from contextlib import AbstractContextManager, ExitStack
 from dataclasses import replace
 from typing import Protocol
 
+from mapreduce.errors import TaskFailed
 from mapreduce.instances import InstanceCall, enter_step, is_mapper_class
 from mapreduce.job import batch_kind
 from mapreduce.plan import Split
@@ -160,7 +161,14 @@ def _blame(report: TaskError, attempt: Attempt, error: BaseException, max_attemp
     call = None if isinstance(attempt._order, SampleOrder) else attempt.caller.failed_call(error)
     if call is not None:
         report.call = call
-        report.is_spent = call.needs_new_process(max_attempts) or call.is_of_trial
+        report.is_spent = call.needs_new_process(max_attempts) or call.is_of_trial or call.ends_process
+    if call is not None and call.hold:
+        report.kind, report.position = "UserCode", attempt.caller.held_at or ""
+        report.message = (
+            str(error) if type(error) is TaskFailed or attempt.caller.held_at is None else report.message
+        )
+        report.is_spent |= attempt._done.is_spent
+        return
     is_last = attempt.caller.tries.attempt >= max_attempts > 1
     if is_last and report.kind == "UserCode" and (call is None or call.tries < max_attempts):
         report.message += attempt.retry_advice()

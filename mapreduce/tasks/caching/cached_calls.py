@@ -29,7 +29,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import chain, islice
+from itertools import islice
 from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from mapreduce.context import task
@@ -157,6 +157,9 @@ class CachedCalls:
         self._watch = ReadWatch.current()  # It observes which variables and files the calls read.
         self._reads = self._watch.of_cache(cached.name)  # It has those of this cache.
         self._reads.has_news = True
+        self.misses: dict[bytes, Miss] = {}  # The latest call without a window has got these rows.
+        if fallback is not None:
+            fallback.holds.cache = self
         self._trailer = b""  # These tags follow the pickle of each new result.
 
     def close(self) -> None:
@@ -226,18 +229,46 @@ class CachedCalls:
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
             yield from self._rows_of(row, self._opened(fresh[key]) if result is _MISSING else result)
 
+    def given_up(self, lookup: Lookup, given_up: GivenUp) -> Iterator[Any]:
+        """Return the results of a call that keeps failing: those of its halves, or else of its fallback."""
+        assert self._fallback is not None
+        if not self.halves(lookup.missing, given_up.error):
+            return self.fallen_back(lookup, given_up)
+        from mapreduce.tasks.caching.halving import Halving
+
+        self._end_call(lookup.missing)
+        return self.joined(lookup, Halving(self, self._fallback.holds).results(lookup, given_up.call))
+
+    def computed_by(
+        self, misses: dict[bytes, Miss], call: Callable[[], list[Any] | BaseException]
+    ) -> dict[bytes, bytes] | BaseException:
+        """Make one call for a part of a batch, and store its results. Return their pickles, or its error."""
+        self.prepare_call(misses)
+        try:
+            with self._watching_call() as skipped:
+                outcome = call()
+                return (
+                    outcome
+                    if isinstance(outcome, BaseException)
+                    else self.store(misses, iter(outcome), skipped)
+                )
+        finally:
+            self._end_call(misses)
+
     def fallen_back(self, lookup: Lookup, given_up: GivenUp) -> Iterator[Any]:
         """Yield the results of a call that has failed for good. None is stored, and an old one wins."""
         assert self._fallback is not None
         assert self._fall_back is not None
         self._end_call(lookup.missing)
+        if given_up.has_evidence and len(lookup.missing) == 1:
+            self.note_fallen_back(lookup.missing)
         old = {key: miss.replaced[0].result for key, miss in lookup.missing.items() if miss.replaced}
         rows = {key: miss.row for key, miss in lookup.missing.items() if key not in old}
         if rows and self._method != "map_batches":
             yield from self._fall_back(list(rows.values()), given_up)
             return
         if not rows:
-            self._fallback.note_failure(len(old), given_up, "keeps its old result")
+            self._fallback.note_failure(given_up, "keeps its old result")
         given = list(self._fall_back(list(rows.values()), given_up)) if rows else []
         if len(given) != len(rows):
             self._refuse(
@@ -245,19 +276,16 @@ class CachedCalls:
                 f"{counted(len(given), 'result')}; with cache= it must give one for each row, in order"
             )
         fallen = dict(zip(rows, map(RowSnapshot, given), strict=True))  # equal rows must not share an object
-        reused = sum(key not in fallen for key in lookup.keys)
-        add_to_counter(self._reused, reused)
-        if reused:  # but this call has failed, so a succession of failures goes on
-            self._fallback.has_result()
+        self.count_reused(sum(key not in fallen for key in lookup.keys))
         for row, key, result in zip(lookup.rows, lookup.keys, lookup.stored, strict=True):
             if key in fallen:
                 yield fallen[key].copy()
             else:
                 yield from self._rows_of(row, self._opened(old[key]) if key in old else result)
 
-    def halves(self, lookup: Lookup, error: BaseException) -> list[Lookup]:
+    def halves(self, missing: dict[bytes, Miss], error: BaseException) -> list[Lookup]:
         """Return two calls for the missing rows of a batch that has failed; none if it must stay whole."""
-        misses = list(lookup.missing.items())
+        misses = list(missing.items())
         has_crashed = type(error) is TaskFailed  # its halves would end further processes, and have no tries
         # The result for a row that the failed call has changed would be stored under the old row's key.
         if len(misses) < 2 or has_crashed or not all(self._has_key(miss.row, key) for key, miss in misses):
@@ -300,8 +328,6 @@ class CachedCalls:
     def count_reused(self, rows: int) -> None:
         """See `StoredResults`."""
         add_to_counter(self._reused, rows)
-        if rows and self._fallback is not None:
-            self._fallback.succeeded()  # or the few rows that a rerun tries would all be in succession
 
     def _rows_of(self, row: Any, result: Any) -> Sequence[Any]:
         if self._method in ("map", "map_batches"):
@@ -390,13 +416,12 @@ class CachedCalls:
         try:
             return self.results_of(lookup, self._compute(lookup.missing))
         except GivenUp as given_up:
-            if not (halves := self.halves(lookup, given_up.error)):
-                return self.fallen_back(lookup, given_up)
-        return self.joined(lookup, chain.from_iterable(map(self._computed_rows, halves)))
+            return self.given_up(lookup, given_up)
 
     def _compute(self, misses: dict[bytes, Miss]) -> dict[bytes, bytes]:
         """Make one call, store its results, and return their pickles by key."""
         self.prepare_call(misses)
+        self.misses = misses
         try:
             if self._transform is None:
                 self._transform = self._prepare()

@@ -17,18 +17,20 @@ from functools import cached_property
 from itertools import islice
 from time import monotonic
 from time import time as unix_time
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Protocol
 
 from mapreduce.context import task
 from mapreduce.errors import InputError, TaskFailed
-from mapreduce.fragments import FailedCall, Trial
+from mapreduce.fragments import FailedCall, Hold, Trial, outage_pause_s
 from mapreduce.system.own_secrets import hidden
 from mapreduce.system.plain_text import plain
+from mapreduce.system.wait_scale import scaled
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide
-from mapreduce.tasks.calls.statuses import UNAUTHORIZED, answer_in, waiting_line
+from mapreduce.tasks.calls.stage_files import StageFiles
+from mapreduce.tasks.calls.statuses import answer_in, waiting_line
 from mapreduce.tasks.calls.tries import Tried, Tries
 from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.common.call_marks import AT, INSIDE, CallMark
@@ -37,7 +39,11 @@ from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
+    from mapreduce.tasks.calls.fallbacks import Fallback
+    from mapreduce.tasks.calls.holds import HeldCall
     from mapreduce.tasks.calls.inner_calls import InnerCall
+    from mapreduce.tasks.calls.scouting import Scout
+    from mapreduce.tasks.calls.stash import Stash
     from mapreduce.tasks.calls.window import Window
     from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
     from mapreduce.tasks.division.taped_run import TapedRun
@@ -67,6 +73,8 @@ class CallSetup(NamedTuple):
         mapper: A step may have several, on the sides of a join and behind its reducer. This is its number.
         declaration: It is True if all functions are declared divisible, and False if none counts as such.
         is_lenient: The step skips a record for which a function raises an error.
+        multiple: See `RowFunction`.
+        may_hold: The engine takes an attempt that ends with held rows.
         is_forced: See `mapreduce.tasks.division.forcing`.
     """
 
@@ -80,6 +88,8 @@ class CallSetup(NamedTuple):
     mapper: int = 0
     declaration: bool | None = None
     is_lenient: bool = False
+    multiple: int = 1
+    may_hold: bool = False
     is_forced: bool = False
 
 
@@ -109,7 +119,13 @@ class Caller:
         run: It tapes them, if the task may be divided.
         witnesses: They are None unless a row that crashes or hangs may be given up.
         trial: The attempt passes no row of its own, but seeks a witness for its first one.
-        windows, inner_calls: They belong to the functions of a dataset, by the id of their `Call`.
+        scout: It passes none either, but seeks one that works at all.
+        told, outages: The engine has said this of the attempt's held rows, and counted so many outages here.
+        holding: These loops hold rows, so the running call on the tape takes the next rows too.
+        is_cut: That call has got no more rows, although the task has some.
+        held_at: The attempt ends with held rows, which come from there.
+        files: The stage's attempts on this machine share them.
+        windows, inner_calls, fallbacks: They belong to the functions of a dataset, by the id of their `Call`.
         used_up: It has the number of a row that has crashed or hung in all its tries, the function, and the
             error.
         why_repeats: It says why a failure of a declared function has ended the attempt, with the remedy.
@@ -135,6 +151,14 @@ class Caller:
         self.run: TapedRun | None = None
         self.witnesses: Witnesses | None = None
         self.trial: RowTrial | None = None
+        self.told, self.outages = Hold.NONE, 0
+        self.scout: Scout | None = None
+        self.holding: set[object] = set()
+        self.is_cut = False
+        self.held_at: str | None = None
+        self.files = StageFiles(setup.stage_path)
+        self.fallbacks: dict[int, Fallback] = {}
+        self._stashes: dict[int, Stash] = {}  # by the function's index
         self.windows: dict[int, Window] = {}
         self.inner_calls: dict[int, InnerCall] = {}
         self.used_up: tuple[int, object, TaskFailed] | None = None
@@ -149,6 +173,18 @@ class Caller:
         # A loop beneath the tape has decided this about its error, which the tape's loop gets next.
         self._ending: tuple[Decision, FailedCall] | None = None
         self._failed_call: FailedCall | None = None  # The attempt's failure counts for this call.
+        for call in setup.failed_calls:
+            self._hear(call)
+
+    def _hear(self, call: FailedCall) -> None:
+        if call.hold == Hold.OUTAGE:
+            self.outages = call.tries
+        elif call.hold:
+            self.told = Hold(call.hold)
+        if call.hold == Hold.SCOUT:
+            from mapreduce.tasks.calls.scouting import Scout
+
+            self.scout = Scout(call, self)
 
     # -- what the attempt and its tape ask -------------------------------------------------------------
 
@@ -183,9 +219,23 @@ class Caller:
 
     def failed_call(self, error: BaseException) -> FailedCall | None:
         """Return the call for which the error counts that has ended the attempt, if any."""
-        if self.trial is not None and self._attempt.may_pass(error):
-            return self.trial.report
+        if (search := self.search) is not None and self.held_at is None and self._attempt.may_pass(error):
+            return search.report
         return self._failed_call
+
+    @property
+    def search(self) -> Scout | RowTrial | None:
+        """What takes the attempt's rows instead, if it only seeks one that works."""
+        return self.scout or self.trial
+
+    def while_held(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Yield the rows that prolong the running call."""
+        while self.holding:
+            for row in rows:
+                yield row
+                break
+            else:
+                return
 
     @property
     def is_pausing(self) -> bool:
@@ -197,7 +247,7 @@ class Caller:
 
         setup = self.setup
         self.witnesses = Witnesses(
-            setup.stage_path, users, setup.mark, self.outside, multiple, is_chain=bool(setup.calls)
+            self.files, users, setup.mark, self.outside, multiple, is_chain=bool(setup.calls)
         )
         call = self.tries.earlier.get(start)
         if call is None or call.trial != Trial.DUE:
@@ -224,6 +274,24 @@ class Caller:
         for argument in islice(arguments, 2):
             self.passed[id(call)] += 1
             yield argument
+
+    def fallback_of(self, call: Call) -> Fallback | None:
+        """Return a function's fallback, if it has one."""
+        if call.fallback and id(call) not in self.fallbacks:
+            from mapreduce.tasks.calls.fallbacks import Fallback
+
+            self.fallbacks[id(call)] = Fallback(call, self)
+        return self.fallbacks.get(id(call))
+
+    def stash_of(self, index: int) -> Stash:
+        """Return the stash of the function with this index."""
+        if index not in self._stashes:
+            from mapreduce.tasks.calls.stash import Stash
+
+            name = f"stash.{task.task_id.replace('/', '.')}.{self.setup.mapper}.{index}"
+            self._stashes[index] = Stash(f"{self.setup.stage_path}.{name}")
+            task._at_end.push(lambda _kind, error, _trace: self._stashes[index].save() if error else None)
+        return self._stashes[index]
 
     def is_declared(self, call: Call) -> bool:
         """Whether a function needs no earlier rows, as the user has declared."""
@@ -283,30 +351,36 @@ class Caller:
         return is_usual and self._attempt.may_pass(error)
 
     def decided(
-        self, error: BaseException, tried: Tried, known: Failure, *, may_wait: bool = True
+        self,
+        error: BaseException,
+        tried: Tried,
+        known: Failure,
+        *,
+        may_wait: bool = True,
+        may_guess: bool = True,
     ) -> Decision:
         """Count a failure, and return what follows.
 
         Args:
             known: It has what the loop knows. Here `may_be_stale` only says that nothing speaks against it.
             may_wait: The function needs no earlier rows, so a refusal is no failure.
+            may_guess: That also holds for a refusal that names no time.
         """
         most = max(1, self.tries.most)
-        answer = tried.answer = answer_in(error, unix_time())
-        may_wait &= most > 1 and (known.has_fallback or not self.setup.is_lenient)
-        wait_s = tried.waits.take(answer) if may_wait else 0.0
+        may_wait &= known.has_fallback or not self.setup.is_lenient
+        wait_s = self.free_wait_s(error, tried, may_wait=may_wait, may_guess=may_guess)
+        answer = tried.answer
         failures = tried.failures + 1
-        # A service that keeps refusing has been reached, and `skip:N` would take the error that ends a
-        # process.
-        may_move = not (tried.waits.are_guesses_over or (self.setup.is_lenient and known.has_fallback))
+        may_move = not tried.waits.are_guesses_over  # a service that keeps refusing has been reached
         failure = known._replace(
             failures=failures,
             most=most,
             ended=tried.ended,
             name="" if self.setup.is_forced else f"{task.task_id}/{tried.number}",
             wait_s=wait_s,
-            # The function may have renewed its token.
-            is_lasting=answer.is_lasting and (answer.status != UNAUTHORIZED or failures > 1),
+            is_lasting=answer.is_lasting,
+            refuses_row=answer.refuses_row,
+            is_witnessed=tried.is_witnessed,
             is_alone=known.is_alone and may_move,
             may_be_stale=known.may_be_stale and may_move and failures >= most and self._holds_objects,
         )
@@ -315,6 +389,17 @@ class Caller:
         if wait_s and decision.tries < most and self.is_first_with("refused"):
             _say(waiting_line(task.step, wait_s, answer, error_line(error)))
         return decision
+
+    def free_wait_s(
+        self, error: BaseException, tried: Tried, *, may_wait: bool = True, may_guess: bool = True
+    ) -> float:
+        """Note the answer in an error. Return its free wait; 0 if it is an ordinary failure."""
+        answer = tried.answer = answer_in(error, unix_time())
+        if not may_wait or self.tries.most < 2:
+            return 0.0
+        if answer.asked_s is not None:
+            return tried.waits.take(answer)
+        return scaled(tried.waits.take(answer)) if may_guess else 0.0
 
     @cached_property
     def _holds_objects(self) -> bool:
@@ -336,6 +421,10 @@ class Caller:
         assert run is not None
         assert self.row is not None
         ending, self._ending = self._ending, None
+        self.holding.clear()
+        if self.held_at is not None:
+            run.take_back(pause_s=None)
+            return False
         if not tries.most or not self._attempt.may_pass(error):
             return False
         lacks_memory = isinstance(error, MemoryError)
@@ -405,6 +494,86 @@ class Caller:
                 self.is_first_with("slow")
                 if self.tries.marks_all:
                     self.setup.mark.set_advice(self._attempt.crash_advice())
+
+    # -- held rows -------------------------------------------------------------------------------------
+
+    @property
+    def number(self) -> int:
+        """On a tape, the function that has got the latest row has begun at this one; else it is 0."""
+        if self.run is None:
+            return 0
+        if self.scout is not None:
+            return self.scout.number
+        last = self.run.taping.number - 1
+        return 0 if self.row is None else last - last % self.multiple
+
+    @cached_property
+    def multiple(self) -> int:
+        """A call of the step's functions takes so many rows."""
+        return max(1, self.setup.multiple)
+
+    @property
+    def has_read_all(self) -> bool:
+        """After a function's rows have ended: whether that means more than the end of one record."""
+        return not (self.is_cut or self.setup.is_lenient)
+
+    @property
+    def rows_before_held(self) -> int | None:
+        """So many rows have their results, if the attempt has ended with held rows; else it is None."""
+        call = self._failed_call or (self.scout and self.scout.report)
+        return call.row if call and call.hold else None
+
+    def can_resume(self) -> bool:
+        """Whether another attempt could go on at the running call."""
+        if self.run is None or self.row is None:
+            return False
+        with self.outside():
+            self.run.goes_by_call()
+            return self.run.is_resumable
+
+    def has_slow_function_before(self, index: int) -> bool:
+        """Whether the functions before this one have made long calls in the attempt."""
+        return any(one.index < index and one.has_long_calls for one in self.inner_calls.values())
+
+    def end_held(
+        self,
+        hold: Hold,
+        call: HeldCall,
+        *,
+        function: int,
+        rows: int,
+        outages: int,
+        keeps_results: bool,
+        is_once: bool,
+    ) -> NoReturn:
+        """End the attempt with a held call's error. The other arguments are for its `FailedCall`."""
+        if not self.setup.may_hold:
+            self.fail_job("rows that had worked fail too", call.error)
+        self._failed_call = FailedCall(
+            self.row or 0,
+            outages,
+            keeps_results,
+            False,
+            function=function,
+            hold=hold,
+            rows=rows,
+            is_once=is_once,
+        )
+        self.held_at = call.position
+        if outages and hold is not Hold.STALE:
+            self._wait_s = scaled(outage_pause_s(outages))
+            if self.is_first_with("outage"):
+                _say(
+                    f"step {task.step!r} waits, since rows that had worked fail too: {error_line(call.error)}"
+                )
+        vars(call.error)["ends_attempt"] = True  # see `lenient_results`
+        raise call.error
+
+    def fail_job(self, problem: str, cause: BaseException) -> NoReturn:
+        """Raise what no other attempt follows."""
+        error = TaskFailed(f"{problem}: {error_line(cause)}")
+        vars(error)["is_of_job"] = True  # no bad record
+        raise error from cause
 
     # -- pausing ---------------------------------------------------------------------------------------
 

@@ -1,26 +1,24 @@
-"""Gives a row whose tries are used up to the user's `fallback=`, and counts it.
-
-A fallback must not hide that nothing works, as when a key has expired. So the job fails here after a few rows
-in succession that are not authorized, and at the step's end if no row has a result of its own
-(`mapreduce.fallback_counts`).
+"""Gives a row that has failed for good to the user's `fallback=`, and counts it. `holds` decides when it has.
 
 Shell: runs user code, and warns.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Collection, Iterator
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
 from mapreduce.errors import TaskFailed
-from mapreduce.fallback_counts import MOST_ROWS, counter_names
-from mapreduce.instances import step_end
+from mapreduce.fallback_counts import counter_names
 from mapreduce.plan import UNKEPT
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
+from mapreduce.tasks.calls.fallen_rows import list_fallen
+from mapreduce.tasks.calls.holds import HeldCall, Holds
+from mapreduce.tasks.calls.retry_rule import Decision, Failure
 from mapreduce.tasks.calls.row_snapshots import held, released
-from mapreduce.tasks.calls.statuses import UNAUTHORIZED, UNPAID, Answer
+from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.ranges.guards import add_to_counter, readable_counters
 
 if TYPE_CHECKING:
@@ -29,47 +27,74 @@ if TYPE_CHECKING:
 
 __all__ = ["Fallback", "GivenUp", "warn_at_once"]
 
-# So many rows in succession have not been authorized in this process, by the name of their function's
-# counter.
-_unauthorized: dict[str, int] = {}
-
 
 class GivenUp(Exception):
-    """A call has failed for good, with this error and answer.
+    """A call has failed for good, or its cache is to halve it.
 
     Attributes:
-        error: The last try has raised it.
-        status: It is the HTTP status in that error, or 0.
+        call: It has the last error, and what the call has been through.
     """
 
-    def __init__(self, error: BaseException, answer: Answer | None = None) -> None:
+    def __init__(self, call: HeldCall) -> None:
         super().__init__()
-        self.error = error
-        self.status = answer.status if answer else 0
+        self.call = call
+
+    @classmethod
+    def after_crash(cls, error: TaskFailed) -> GivenUp:
+        """The engine has found the evidence against the row."""
+        return cls(HeldCall(Tried(0, is_witnessed=True), error))
+
+    @property
+    def error(self) -> BaseException:
+        """The last try has raised it."""
+        return self.call.error
+
+    @property
+    def has_evidence(self) -> bool:
+        """Whether it has failed where and while other rows worked."""
+        return self.call.tried.is_witnessed and not self.call.tried.is_excused
 
 
 class Fallback:
-    """The fallback of one function in one attempt."""
+    """The fallback of one function in one attempt.
+
+    Attributes:
+        holds: It decides when a row falls back.
+        is_scouted: The attempt only seeks a row that works with this function; see `scouting`.
+        is_held_above: A `Holding` takes the calls that are held. Otherwise they are settled where they are.
+        resumed: The next call goes on from this one.
+    """
 
     def __init__(self, call: Call, caller: Caller) -> None:
         self._call = call  # It has the user's function and fallback.
         self._caller = caller  # It is that of the attempt.
-        # These counters count the rows that have fallen back, and say that some row has a result.
+        # These counters count the rows that have fallen back, and say that the function works.
         self._fallen, self._results = counter_names(
             task.step, caller.setup.mapper, caller.index_of(call), call.place
         )
-        if self._fallen not in _unauthorized:
-            _unauthorized[self._fallen] = 0
-            step_end.callback(_unauthorized.pop, self._fallen)
+        self.holds = Holds(call, caller, self._has_worked)
+        self.is_scouted = caller.scout is not None and caller.scout.report.function == caller.index_of(call)
+        self.is_held_above = False
+        self.resumed: HeldCall | None = None
 
-    def succeeded(self) -> None:
-        """A call has returned, or its rows have needed none."""
-        _unauthorized[self._fallen] = 0
-        self.has_result()
-
-    def has_result(self) -> None:
-        """A row has a real or a stored result."""
+    def _has_worked(self) -> None:
         readable_counters().setdefault(self._results, 1)
+
+    def decided(
+        self, error: BaseException, tried: Tried, known: Failure, missing: Collection[bytes], *, behind: int
+    ) -> Decision:
+        """Like `Caller.decided`.
+
+        Args:
+            missing: They are the cache's keys of the call's rows, if any.
+            behind: With so many held calls, a failure is taken for an outage until a witness comes.
+        """
+        evidence, cache = self.holds.evidence, self.holds.cache
+        if cache is not None and missing and not (self.is_scouted or tried.is_witnessed):
+            tried.is_witnessed = cache.has_fallen_back(missing)
+        is_behind_held = evidence.held_calls >= min(behind, evidence.check_at) or evidence.outages > 0
+        known = known._replace(is_behind_held=is_behind_held or self.is_scouted)
+        return self._caller.decided(error, tried, known, may_guess=not evidence.are_guesses_over)
 
     def take_used_up(self) -> TaskFailed | None:
         """Return the error of the running call's row, if it has crashed or hung in all its tries here."""
@@ -87,13 +112,14 @@ class Fallback:
         """Return what the fallback makes of a row or a batch.
 
         Raises:
-            TaskFailed: it has raised an error, or too many rows are not authorized.
+            TaskFailed: it has raised an error.
         """
         call = self._call
         assert call.fallback is not None
         rows = len(argument) if call.method == "map_batches" else 1
-        self.note_failure(rows, given_up, "gives the row to its fallback")
+        self.note_failure(given_up, "gives the row to its fallback")
         add_to_counter(self._fallen, rows)
+        list_fallen(argument if call.method == "map_batches" else [argument], given_up.error)
         try:
             result = call.fallback(argument, given_up.error)
             if call.method in ("flat_map", "map_batches") and isinstance(result, Iterator):
@@ -101,26 +127,20 @@ class Fallback:
         except MemoryError:
             raise
         except Exception as error:
-            problem = f"the fallback of {call.place} has failed at {self._caller.position()}"
-            _fail_job(f"{problem}: {error_line(error)}", error)
+            self._caller.fail_job(
+                f"the fallback of {call.place} has failed at {self._caller.position()}", error
+            )
         return result
 
-    def note_failure(self, rows: int, given_up: GivenUp, outcome: str) -> None:
-        """So many rows have no result of this run. Raises `TaskFailed` like `result`."""
+    def note_failure(self, given_up: GivenUp, outcome: str) -> None:
+        """The rows of a call have no result of this run."""
         caller, place = self._caller, self._call.place
         if caller.witnesses is not None:
             caller.witnesses.fell_back()
         add_to_counter(UNKEPT, 1)
-        is_unauthorized = given_up.status in (UNAUTHORIZED, UNPAID)
-        streak = _unauthorized[self._fallen] = _unauthorized[self._fallen] + rows if is_unauthorized else 0
-        if streak > MOST_ROWS:
-            problem = (
-                f"{place} got status 401 or 402 for {streak} rows in succession, so its key or its credit"
-            )
-            _fail_job(
-                f"{problem} may have run out; the last at {caller.position()}: {error_line(given_up.error)}",
-                given_up.error,
-            )
+        self.holds.fell_back()
+        if given_up.has_evidence:
+            self._has_worked()
         with caller.outside():
             if not caller.is_first_with(f"fell back {caller.index_of(self._call)}"):
                 return
@@ -134,9 +154,3 @@ def warn_at_once(text: str) -> None:
     task._urgent_warning = text
     task._at_end.callback(setattr, task, "_urgent_warning", "")
     warn(text)
-
-
-def _fail_job(problem: str, cause: BaseException) -> NoReturn:
-    error = TaskFailed(problem)
-    vars(error)["is_of_job"] = True  # no bad record
-    raise error from cause

@@ -26,9 +26,11 @@ from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
 from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.failed_frames import clear_frames
-from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
+from mapreduce.tasks.calls.fallbacks import GivenUp
+from mapreduce.tasks.calls.holds import Held, HeldCall
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
+from mapreduce.tasks.calls.stash import Finished, key_of
 from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.division.pace import CHECK_EVERY_S, COST_FRACTION, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
@@ -68,6 +70,7 @@ class _Pace:
         return has_evidence and self.took_s >= self.calls * SLOW_ROW_S
 
 
+_CONTEXT = vars(task)
 _paces: dict[int, _Pace] = {}  # of the running step, by the function's index in it
 
 
@@ -80,30 +83,35 @@ class InnerCall:
     Attributes:
         is_followed: Its calls can be repeated.
         fallback: It is None unless the user has given one.
+        index: So many of the user's functions come before it in its step.
+        has_long_calls: Some of its calls in this attempt have taken long.
     """
 
     def __init__(
         self, call: Call, function: Callable[[Any], Any], caller: Caller, *, is_cached: bool = False
     ) -> None:
         self.is_followed = True
-        self.fallback = Fallback(call, caller) if call.fallback else None
+        self.fallback = caller.fallback_of(call)
+        self.has_long_calls = False
         self._function = function  # It takes a row or a batch.
         self._caller = caller  # It decides about each failure.
-        self._is_cached = is_cached
+        self.is_cached = is_cached
         self._is_declared = caller.is_declared(call)  # The user has said that it needs no earlier rows.
         self._method = call.method  # It is the dataset's method, such as "map".
         # A call may have several results.
         self._gives_many = call.method in ("flat_map", "map_batches", "map_tables")
-        self._index = caller.index_of(call)  # So many of the user's functions come before it in its step.
+        self.index = caller.index_of(call)
         self._calls = 0  # It has begun so many in this attempt.
-        if self._index not in _paces:
-            _paces[self._index] = _Pace()
-            step_end.callback(_paces.pop, self._index)
-        self._pace = _paces[self._index]  # It lasts as long as the step.
+        if self.index not in _paces:
+            _paces[self.index] = _Pace()
+            step_end.callback(_paces.pop, self.index)
+        self._pace = _paces[self.index]  # It lasts as long as the step.
         # Snapshots may still cost this much.
         self._allowance_s = ALLOWANCE_S / (1 + 3 * self._pace.quick_tasks)
         if self._is_declared:
             caller.limit_each_call()
+        if self.fallback is not None:
+            self.fallback.holds.try_once = self._tried_once
 
     def while_followed(self, rows: Iterator[Any]) -> Iterator[Any]:
         """Yield the next rows as long as their calls need it."""
@@ -119,10 +127,21 @@ class InnerCall:
             return self._function(row)
         caller = self._caller
         self._calls += 1
-        if caller.used_up is not None and self.fallback and (error := self.fallback.take_used_up()):
-            return self._fall_back(row, GivenUp(error))
         tried = self._tried() if caller.tries.earlier or caller.tries.failures else None
         earlier = tried.failures if tried and caller.run else 0  # the tape counts these
+        fallback = self.fallback
+        if fallback is not None and (fallback.resumed or fallback.holds.stash or caller.used_up):
+            match self._made_before(row):
+                case Finished() as finished:
+                    task.counters.update(finished.counters)
+                    self._report(finished.listed)
+                    return finished.results
+                case HeldCall(has_last_try=True) as call:
+                    tried = call.tried
+                    caller.tries.show(tried.failures)
+                case HeldCall() as call:
+                    self._count(max(0, call.tried.failures - earlier - 1))
+                    return self._fall_back(row, GivenUp(call))
         copying_at = monotonic()
         snapshot, counts = RowSnapshot(row), dict(readable_counters())
         # The snapshot may only have waited for a core, so one small row cannot use up the allowance.
@@ -141,24 +160,84 @@ class InnerCall:
                 decision = self._decided(error, tried, snapshot, shortest_s)
                 if decision is None:
                     raise
-                given_up = GivenUp(error, tried.answer) if decision.then is Then.FALL_BACK else None
+                failed = None
+                if fallback is not None and decision.then in (Then.HOLD, Then.FALL_BACK):
+                    failed = fallback.holds.failed(error, tried, snapshot, caller.number)
             else:
                 task._report_skipped = report
-                self._returned(copying_s, monotonic() - began_at, listed)
+                now = monotonic()
+                self._returned(copying_s, now - began_at, listed)
                 if tried is not None:
                     self._count(tried.failures - earlier)
+                if fallback is not None:
+                    fallback.holds.succeeded(began_at, now, snapshot, _CONTEXT.get("input_path"))
+                    if fallback.is_scouted and not self.is_cached:
+                        self._stash(snapshot, Finished(result, _added(counts), listed))
                 return result
-            if given_up is None:
-                with caller.outside():
-                    caller.pause(decision.pause_s)
             readable_counters().clear()
             readable_counters().update(counts)
-            row = snapshot.restored()
-            if given_up is not None:
+            if failed is not None and (decision.then is Then.FALL_BACK or self._is_halved(failed)):
                 earlier = earlier if snapshot.is_complete else caller.tries.failures
                 self._count(max(0, tried.failures - earlier - 1))
-                return self._fall_back(row, given_up)
+                return self._fall_back(snapshot.restored(), GivenUp(failed))
+            if failed is None or decision.pause_s:
+                with caller.outside():
+                    caller.pause(decision.pause_s)
+            row = snapshot.restored()
+            if failed is not None:
+                return self._hold(row, failed)
             caller.tries.show(tried.failures)
+
+    # -- with a fallback -------------------------------------------------------------------------------
+
+    def _made_before(self, row: Any) -> HeldCall | Finished | None:
+        """Return the call that this one goes on from. Raise `Held` if that must still wait."""
+        fallback, caller = self.fallback, self._caller
+        assert fallback is not None
+        resumed, fallback.resumed = fallback.resumed, None
+        if resumed is not None:
+            return resumed
+        if (error := fallback.take_used_up()) is not None:
+            return GivenUp.after_crash(error).call
+        key = key_of(caller.number, row) if fallback.holds.stash else None
+        earlier = fallback.holds.recalled(key)
+        if isinstance(earlier, HeldCall) and not fallback.holds.is_released(earlier):
+            self._wait(earlier)
+        return earlier
+
+    def _hold(self, row: Any, call: HeldCall) -> Any:
+        assert self.fallback is not None
+        self._count(0)
+        self._wait(self.fallback.holds.hold(call))
+        self.fallback.resumed = call
+        return self(row)
+
+    def _wait(self, call: HeldCall) -> None:
+        """A filter of tables cannot read on, so its call is settled here."""
+        assert self.fallback is not None
+        if self.fallback.is_held_above:
+            raise Held(call)
+        while not self.fallback.holds.is_released(call):
+            self.fallback.holds.settle([call], may_scout=False)
+
+    def _is_halved(self, call: HeldCall) -> bool:
+        assert self.fallback is not None
+        cache = self.fallback.holds.cache if self.is_cached else None
+        return cache is not None and bool(cache.halves(cache.misses, call.error))
+
+    def _stash(self, snapshot: RowSnapshot, finished: Finished) -> None:
+        assert self.fallback is not None
+        if snapshot.is_complete:
+            self.fallback.holds.stash.add(key_of(self._caller.number, snapshot.copy()), finished)
+
+    def _tried_once(self, argument: Any) -> list[Any]:
+        result = self._function(argument)
+        if not self._gives_many:
+            return [result]
+        results = self._started(result)
+        return [] if results is None else list(results)
+
+    # -- results ---------------------------------------------------------------------------------------
 
     def _started(self, results: Any) -> Any:
         if type(results) is list or not self._is_lazy(results):
@@ -192,18 +271,23 @@ class InnerCall:
         pace.took_s += took_s
         if took_s >= LONG_CALL_S:
             pace.long_calls += 1
+            self.has_long_calls = True
             if pace.is_slow:
                 caller.note_long_call(took_s)
             if self._is_declared and copying_s <= took_s:  # a large array is worth its copy
                 copying_s = 0.0
-        for reason in listed:
-            task.report_skipped(reason)
+        if listed:
+            self._report(listed)
         if self.fallback:
-            self.fallback.succeeded()
             return
         self._allowance_s += COST_FRACTION * took_s - VALUE_COST_S - copying_s
         self.is_followed = self._allowance_s >= 0
         pace.quick_tasks += not self.is_followed
+
+    @staticmethod
+    def _report(listed: list[str]) -> None:
+        for reason in listed:
+            task.report_skipped(reason)
 
     def _count(self, retried: int) -> None:
         self._caller.tries.retried += retried
@@ -212,7 +296,7 @@ class InnerCall:
     def _fall_back(self, row: Any, given_up: GivenUp) -> Any:
         assert self.fallback is not None
         self._caller.renew_limit()
-        if self._is_cached:
+        if self.is_cached:
             raise given_up
         return self.fallback.result(row, given_up)
 
@@ -222,11 +306,11 @@ class InnerCall:
         """Return what this call has been through in earlier attempts."""
         caller = self._caller
         if caller.run is None:
-            tried = caller.untaped(self._index, self._calls)
+            tried = caller.untaped(self.index, self._calls)
         else:
             told = caller.tries.told
             tried = Tried(caller.row or 0, ended=told.tries if told else 0)
-            if told is not None and told.function == self._index and not self._has_many_calls:
+            if told is not None and told.function == self.index and not self._has_many_calls:
                 tried.failures = told.tries
         caller.tries.show(tried.failures)
         return tried
@@ -236,7 +320,7 @@ class InnerCall:
         """Whether one call on the tape may have several of this function."""
         assert self._caller.run is not None
         calls = self._caller.run.function.calls
-        before = self._caller.setup.calls[: self._index]
+        before = self._caller.setup.calls[: self.index]
         is_expanded = any(call.method in ("flat_map", "map_batches") for call in before)
         return is_expanded or (calls.multiple > 1 and self._method != "map_batches")
 
@@ -274,14 +358,18 @@ class InnerCall:
                 may_be_stale=is_resumable or (is_named and not self.fallback),
                 has_fallback=self.fallback is not None and isinstance(error, Exception),
             )
-            decision = caller.decided(error, tried, known)
+            if self.fallback is None:
+                decision = caller.decided(error, tried, known)
+            else:
+                cache = self.fallback.holds.cache if self.is_cached else None
+                decision = self.fallback.decided(error, tried, known, cache.misses if cache else {}, behind=1)
             if decision.then is Then.RETRY and is_slow:
                 caller.tell_retry(error_line(error))
-        if decision.then in (Then.WAIT, Then.RETRY, Then.FALL_BACK):
+        if decision.then in (Then.WAIT, Then.RETRY, Then.HOLD, Then.FALL_BACK):
             clear_frames(error)
             return decision
         if decision.then is not Then.MAKE_AGAIN:
-            caller.end_with(decision, tried.number, self._index)
+            caller.end_with(decision, tried.number, self.index)
         return None
 
     @property
@@ -291,7 +379,7 @@ class InnerCall:
         assert run is not None
         assert run.taping.first is not None
         has_one_row = run.taping.number - run.taping.first == 1
-        return self._index == 0 and (has_one_row or self._method == "map_batches")
+        return self.index == 0 and (has_one_row or self._method == "map_batches")
 
     def _is_slow(self, error: BaseException, took_s: float, tried: Tried) -> bool:
         """A function with a fallback is retried in any case, and only its pauses depend on this."""
@@ -308,6 +396,12 @@ class InnerCall:
         if caller.setup.is_lenient:  # it would be skipped before it is made again
             return caller.tries.most
         return max(caller.tries.failures, 0 if is_counted else caller.tries.attempt - 1)
+
+
+def _added(counts: dict[str, int]) -> dict[str, int]:
+    """Return what the task has counted since it had these counts."""
+    now = readable_counters()
+    return {name: now[name] - counts.get(name, 0) for name in now if now[name] != counts.get(name)}
 
 
 def inner_call(call: Call, function: Callable[[Any], Any], *, is_cached: bool = False) -> InnerCall | None:

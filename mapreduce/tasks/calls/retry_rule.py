@@ -3,16 +3,21 @@
 =================================================================  ============  =======================
 the call has failed, and                                           then          after
 =================================================================  ============  =======================
-it has a fallback, and its status is lasting                       FALL_BACK
 it is refused, and can be repeated here                            WAIT          the service's wait
 it is neither slow nor refused, and has no fallback                FAIL_TASK
 it has a try left, but cannot be repeated here                     MAKE_AGAIN    its pause, or that wait
+it has a fallback and a witness, and no try left                   FALL_BACK
+it has a fallback and no witness, and at most one try left         HOLD          its pause
+it has a fallback and no witness, and other rows are held          HOLD
+it has a fallback                                                  RETRY         its pause
 its third or last try is due, and a new process repeats no call    NEW_PROCESS   its pause
 it has a try left                                                  RETRY         its pause
 it has had all tries in a process that may be stale                NEW_PROCESS
-it has a fallback                                                  FALL_BACK
 otherwise                                                          FAIL
 =================================================================  ============  =======================
+
+With a fallback, a status that refuses the row leaves it no try. There is no pause after a lasting status or
+a witness. `holds` says what a witness is, and when such a function gets a new process.
 
 A process is *stale* if it holds a dead connection or the like. A new one would mend that, but where it
 repeats other calls, it is the last resort. That try is one more than `max_attempts`.
@@ -29,6 +34,7 @@ from typing import NamedTuple
 from xxhash import xxh32_intdigest
 
 from mapreduce.fragments import gets_new_process
+from mapreduce.system.wait_scale import scaled
 
 __all__ = ["Decision", "Failure", "Then", "decide", "pause_s"]
 
@@ -44,6 +50,7 @@ class Then(Enum):
     RETRY = auto()  # it is repeated here
     MAKE_AGAIN = auto()  # its row is made again: by the functions before it, or by another attempt
     NEW_PROCESS = auto()  # the attempt ends, and the next one tries the row
+    HOLD = auto()  # it waits for a witness
     FALL_BACK = auto()
     FAIL = auto()  # the attempt ends, and the engine may have another machine for the row
     FAIL_TASK = auto()  # the attempt ends, and that counts for the task
@@ -58,7 +65,9 @@ class Failure(NamedTuple):
         ended: Its row has been charged so many tries by earlier attempts.
         name: It decides the jitter of its pauses. One without a name never pauses.
         wait_s: It is refused, with this free wait.
-        is_lasting: See `statuses`.
+        is_lasting, refuses_row: See `statuses`.
+        is_witnessed: See `Tried`.
+        is_behind_held: Its process has held rows since its last success, so its failure may be an outage.
         is_slow: Its function is slow or may be, and needs no earlier rows.
         can_stay: Its row is as it was, and none of its results has passed on.
         is_alone: A new process would repeat no call that has succeeded.
@@ -71,6 +80,9 @@ class Failure(NamedTuple):
     name: str = ""
     wait_s: float = 0.0
     is_lasting: bool = False
+    refuses_row: bool = False
+    is_witnessed: bool = False
+    is_behind_held: bool = False
     is_slow: bool = True
     can_stay: bool = True
     is_alone: bool = True
@@ -89,22 +101,32 @@ class Decision(NamedTuple):
 def decide(failure: Failure) -> Decision:
     """Follow the module's table."""
     failures, most = failure.failures, failure.most
-    if failure.has_fallback and failure.is_lasting:
-        return Decision(Then.FALL_BACK, failures)
     if failure.wait_s and failure.can_stay:
         return Decision(Then.WAIT, failures - 1, failure.wait_s)
     if not (failure.is_slow or failure.wait_s or failure.has_fallback):
         return Decision(Then.FAIL_TASK, failures)
+    own_s = pause_s(failures, failure.name) if failure.is_slow and failure.name else 0.0
+    has_try = failures < most and not (failure.has_fallback and failure.refuses_row)
+    if has_try and not failure.can_stay:
+        return Decision(Then.MAKE_AGAIN, failures, max(own_s, failure.wait_s))
+    if failure.has_fallback:
+        return _with_fallback(failure, own_s if has_try and not failure.is_lasting else 0.0, has_try=has_try)
     may_move = failure.is_slow and failure.ended < most - 1  # the engine charges each move a try
-    if failures < most:
-        own_s = pause_s(failures, failure.name) if failure.is_slow and failure.name else 0.0
-        if not failure.can_stay:
-            return Decision(Then.MAKE_AGAIN, failures, max(own_s, failure.wait_s))
+    if has_try:
         moves = may_move and failure.is_alone and gets_new_process(failures, most)
         return Decision(Then.NEW_PROCESS if moves else Then.RETRY, failures, own_s)
     if may_move and failure.may_be_stale:
         return Decision(Then.NEW_PROCESS, most - 1)
-    return Decision(Then.FALL_BACK if failure.has_fallback else Then.FAIL, failures)
+    return Decision(Then.FAIL, failures)
+
+
+def _with_fallback(failure: Failure, own_s: float, *, has_try: bool) -> Decision:
+    if failure.is_witnessed:
+        return Decision(Then.RETRY if has_try else Then.FALL_BACK, failure.failures)
+    if failure.is_behind_held:
+        return Decision(Then.HOLD, failure.failures)
+    has_two_tries = has_try and failure.failures < failure.most - 1
+    return Decision(Then.RETRY if has_two_tries else Then.HOLD, failure.failures, own_s)
 
 
 def pause_s(failures: int, call: str) -> float:
@@ -113,4 +135,4 @@ def pause_s(failures: int, call: str) -> float:
         return 0.0
     doubled_s = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(failures - 2, 30))
     draw = xxh32_intdigest(f"{call}/{failures}".encode()) / 2**31 - 1
-    return doubled_s * (1 + JITTER * draw)
+    return scaled(doubled_s * (1 + JITTER * draw))

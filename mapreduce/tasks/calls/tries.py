@@ -33,6 +33,8 @@ class Tried:
         answer: Its service has answered this to its latest try.
         failures: So many of its tries have failed.
         waits: It has had these free waits.
+        is_witnessed: It goes to the fallback once it has no try left; see `holds`.
+        is_excused: It has needed no witness for that, so nothing shows that its rows are bad.
     """
 
     number: int
@@ -40,6 +42,8 @@ class Tried:
     ended: int = 0
     waits: Waits = field(default_factory=Waits)
     answer: Answer = _NO_ANSWER
+    is_witnessed: bool = False
+    is_excused: bool = False
 
 
 class Tries:
@@ -72,7 +76,7 @@ class Tries:
         self.attempt = attempt
         self.failures = self.retried = 0
         self.told: FailedCall | None = None
-        self.earlier = {call.row: call for call in earlier}
+        self.earlier = {call.row: call for call in earlier if not call.hold}
         self.marks_all = 0 < most <= attempt
         self._mark = mark  # It tells the parent how often the running call has failed.
         self._position = position

@@ -20,6 +20,9 @@ RUNNING  likewise, but it has no try left, or `skip:N` takes errors  FAILED
 PAUSING  its pause or its free wait is over                          DOUBTED
 DOUBTED  it needs no witness, or has one                             READY
 DOUBTED  no call is left that could be one                           FAILED
+PAUSING  its pause is over, and it has a fallback and one try left   HELD
+HELD     it has a witness (`holds`)                                  READY
+HELD     likewise, but it has no last try                            FAILED
 =======  ==========================================================  =======
 
 A READY, RUNNING, PAUSING or DOUBTED call is *in flight*, and at most `in_flight` are. So an outage fails only
@@ -31,6 +34,8 @@ would lose the results behind the row. So such a try stays if it has a *witness*
 the failure, and succeeded. At the end of the rows none may come, and it stays if any call has ended since the
 row's first failure, or waits behind it. A function that has never succeeded needs any success before it is
 retried, unless it has a fallback.
+
+An attempt that ends early leaves the finished calls behind its turn in the `stash`.
 
 Why it is safe
 --------------
@@ -57,8 +62,9 @@ Shell: runs user code, and reads the clock.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from heapq import heappop, heappush
@@ -69,24 +75,28 @@ from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
+from mapreduce.fallback_counts import MOST_ROWS
 from mapreduce.records.values.memory_sizes import weight_of
 from mapreduce.system.timed_queues import next_within
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.call_runners import Try, loop_of_process, own_contexts, threads_of_step
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
-from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
+from mapreduce.tasks.calls.fallbacks import GivenUp
+from mapreduce.tasks.calls.holds import Held, HeldCall
 from mapreduce.tasks.calls.inner_calls import CallTimeout
 from mapreduce.tasks.calls.rate_limits import limiter_of
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, released
+from mapreduce.tasks.calls.stash import Finished, key_of
 from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.calls.window_pace import WindowPace
-from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
+from mapreduce.tasks.starting.memory_limit import waiting_room_bytes
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
     from mapreduce.tasks.caching.cached_calls import Lookup
+    from mapreduce.tasks.calls.fallbacks import Fallback
 
 __all__ = ["Window"]
 
@@ -96,9 +106,6 @@ READ_AHEAD_TIMES = 32
 # With a cache most rows may need no call, and those that wait are not lost in a crash.
 CACHED_READ_AHEAD_TIMES = 256
 CALL_BYTES = 1 << 10  # beside its rows and results
-# Their rows and results may weigh this fraction of the memory limit, or so much without one.
-MEMORY_FRACTION = 0.125
-UNLIMITED_BYTES = 256 << 20
 # An attempt that ends early waits so long for its running calls.
 LAST_CALLS_S = 5.0
 # A cancelled call may take this fraction of the time limit to end. After that its worker is replaced.
@@ -112,6 +119,7 @@ class _State(Enum):
     RUNNING = auto()
     PAUSING = auto()
     DOUBTED = auto()
+    HELD = auto()
     DONE = auto()
     FAILED = auto()
 
@@ -136,6 +144,7 @@ class _Call:
         weight_bytes: Its rows and results count so much against the window's memory.
         first_failed_at: Its first try has failed at this time.
         error: Its latest try has raised this, unless it has been retried since.
+        held: It describes that failure, if the call is held or goes to the fallback.
     """
 
     number: int
@@ -153,6 +162,7 @@ class _Call:
     last: Try | None = None
     error: BaseException | None = None
     decision: Decision | None = None
+    held: HeldCall | None = None
 
 
 class Window:
@@ -180,7 +190,12 @@ class Window:
         self._most_in_flight = calls.call.in_flight  # It is this attempt's limit of calls in flight.
         self._is_async = calls.call.overlap == "async"  # The tries run on the event loop, and not in threads.
         # It is None unless the user has given one.
-        self._fallback = Fallback(calls.call, caller) if calls.call.fallback else None
+        self._fallback = caller.fallback_of(calls.call)
+        self._stash = caller.stash_of(self._index)  # It has what earlier attempts have not used.
+        self._held: list[_Call] = []  # These calls are HELD.
+        self._aside: _Call | None = None  # It is a check or a half, which has no turn.
+        if self._fallback is not None:
+            self._fallback.holds.try_once = self._tried_aside
         # `skip:N` drops a row at its first error.
         self._skips_errors = calls.is_lenient and self._fallback is None
         # A failed call may be repeated here.
@@ -189,7 +204,7 @@ class Window:
         self._closed_until = -inf  # After two refusals, no call starts before this time.
         self._refused: _Call | None = None  # It is the latest refused call, unless one has succeeded since.
         # Further rows and results may weigh so much.
-        self._room_bytes = int(MEMORY_FRACTION * memory_limit_bytes()) or UNLIMITED_BYTES
+        self._room_bytes = waiting_room_bytes()
         self._input = task._input  # It is the attempt's reader, whose cursor the window moves.
         # It is the function's cache, or None. It is opened now, so that it is closed after the window.
         self._cache = calls.stage.open_cache()
@@ -267,8 +282,15 @@ class Window:
         if caller.witnesses is not None:
             is_called = call.lookup is None or bool(call.lookup.missing)
             next(caller.witnesses.reaching(self.calls.call.function, iter((None,)), is_called=is_called))
-        self._wait_for(call)
-        return self._results(call)
+        while True:
+            self._wait_for(call)
+            if self._fallback is not None and self._fallback.is_scouted:
+                return self._scouted(call)
+            try:
+                return self._results(call)
+            except Held:  # by its cache, which could not halve it yet
+                self._in_flight += 1
+                self._hold(call)
 
     def drain(self) -> bool:
         """Between two calls: read no further until all have had their turn. Return whether they have."""
@@ -293,9 +315,7 @@ class Window:
         if call.decision is not None and call.decision.then is Then.FALL_BACK:
             return self._fall_back(call)
         if call.last is not None:
-            task.counters.update(call.last.counters)
-            for reason in call.last.listed:
-                task.report_skipped(reason)
+            self._count(call.last)
         if call.error is not None:
             if call.decision is not None and not (self._skips_errors and call.decision.then is Then.FAIL):
                 self._caller.end_with(call.decision._replace(pause_s=0.0), call.tried.number, self._index)
@@ -303,13 +323,18 @@ class Window:
                 raise call.error
             finally:
                 call.error = call.last = None  # its traceback has this frame
-        if call.last is not None and self._fallback is not None:
-            self._fallback.succeeded()
         results = None if call.last is None else call.last.results
         if call.lookup is None:
             return released(results or ())
         assert self._cache is not None
         return self._cache.results_of(call.lookup, results or {})
+
+    @staticmethod
+    def _count(one: Try) -> None:
+        if one.counters:
+            task.counters.update(one.counters)
+        for reason in one.listed:
+            task.report_skipped(reason)
 
     def _count_failures(self, call: _Call) -> None:
         """Count those that were followed by another try here."""
@@ -322,12 +347,10 @@ class Window:
 
     def _fall_back(self, call: _Call) -> Iterable[Any]:
         assert self._fallback is not None
-        assert call.error is not None
-        if call.snapshot is not None:
-            call.snapshot.restore()
-        given_up = GivenUp(call.error, call.tried.answer)
+        assert call.held is not None
+        given_up = GivenUp(call.held)
         if self._cache is not None and call.lookup is not None:
-            return self._cache.fallen_back(call.lookup, given_up)
+            return self._cache.given_up(call.lookup, given_up)
         return self.calls.stage.fallen_back(self._fallback, call.rows, given_up)
 
     def _wait_for(self, call: _Call) -> None:
@@ -348,6 +371,11 @@ class Window:
             if call.state is _State.DONE or call.state is _State.FAILED:
                 self._mark(None, 0.0)
                 return
+            if self._held and not (self._running or self._ready or self._pausing or self._aside):
+                if self._caller.scout is not None:
+                    return
+                self._settle_held()
+                wait_s = 0.0
             self._mark(call, wait_s)
 
     def _mark(self, turn: _Call | None, wait_s: float) -> None:
@@ -398,6 +426,8 @@ class Window:
             or self._is_doomed
         ):
             return False
+        if self._fallback is not None and self._holds_back(self._fallback):
+            return False
         number = self._next_number
         if number in self._suspects or number - turn.number > turn.number - self._blamed:
             return False
@@ -406,6 +436,11 @@ class Window:
         is_refused = turn.state is _State.PAUSING and turn.tried.answer.is_refusal  # that may take minutes
         has_room = (is_refused or len(self._waiting) < self._most_calls) and self._room_bytes > 0
         return has_room or self._owes_witness
+
+    def _holds_back(self, fallback: Fallback) -> bool:
+        if self._aside is not None or fallback.is_scouted:
+            return True
+        return bool(self._held or self._pausing) and fallback.holds.must_settle
 
     def _read(self) -> _Call | None:
         if self._rows is None:
@@ -449,16 +484,18 @@ class Window:
             call.path = None, cache.refuse_path
             try:
                 if not self._has_misses(call):
+                    if self._stash and call.state is _State.DONE:
+                        self._recall(call)  # its rows count as computed
                     return
             except Exception as error:
                 self._fail(call, error)
                 return
         self._in_flight += 1
-        self._make_ready(call)
+        call.state = _State.READY
         if self._fallback is not None and (used_up := self._fallback.take_used_up()):
-            self._ready.clear()  # such a row runs alone
-            call.decision = Decision(Then.FALL_BACK, call.tried.failures)
-            self._fail(call, used_up)
+            self._give_up(call, GivenUp.after_crash(used_up).call)
+        elif is_trial or not (self._stash and self._recall(call)):
+            self._make_ready(call)
 
     def _has_misses(self, call: _Call) -> bool:
         assert self._cache is not None
@@ -512,10 +549,15 @@ class Window:
     def _copies(self, call: _Call) -> list[Any]:
         """A call may change its rows, while the tape reads them and a retry needs them."""
         if call.snapshot is None:
-            misses = () if call.lookup is None else call.lookup.missing.values()
-            call.snapshot = RowSnapshot([miss.row for miss in misses] or call.rows)
-        copies: list[Any] = call.snapshot.copy()
-        return copies
+            call.snapshot = RowSnapshot(self._argument(call))
+        copy = call.snapshot.copy()
+        return copy if self.calls.takes_batches else [copy]
+
+    def _argument(self, call: _Call) -> Any:
+        """Return the row or the batch that the function gets."""
+        if not self.calls.takes_batches:
+            return call.rows[0]
+        return call.rows if call.lookup is None else [miss.row for miss in call.lookup.missing.values()]
 
     def _may_cancel(self, call: _Call) -> bool:
         """Once a hang has ended an attempt, only a kill can give the evidence against its row."""
@@ -555,7 +597,10 @@ class Window:
         if one.is_cancelled:  # whatever it has made of that
             text = f"{self.calls.call.place} ran longer than {self._caller.setup.limit_s:g} s for one row"
             error = CallTimeout(text).with_traceback(None if error is None else error.__traceback__)
-        if error is None:
+        if call is self._aside:
+            call.error = error
+            self._finish(call, _State.DONE)
+        elif error is None:
             self._returned(call, one)
         else:
             self._raised(call, error, is_overdue=one.is_cancelled)
@@ -571,14 +616,19 @@ class Window:
             self._weigh(call, one.results)
         else:
             self._weigh(call, [held.row if type(held) is RowSnapshot else held for held in one.results])
-        call.snapshot = self._refused = None
+        snapshot, call.snapshot, self._refused = call.snapshot, None, None
         self._finish(call, _State.DONE)
         self._caller.note_slow()  # ready results look quick to the tape
         self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
         self.pace.returned(one.began_at, self._good_until, len(call.read))
-        doubted, self._doubted = self._doubted, []
-        for other in doubted:
-            self._doubt(other)
+        if self._fallback is not None and snapshot is not None:
+            self._fallback.holds.succeeded(one.began_at, self._good_until, snapshot, call.path[0])
+            if self._held:
+                self._release_held()
+        if self._doubted:
+            doubted, self._doubted = self._doubted, []
+            for other in doubted:
+                self._doubt(other)
 
     def _raised(self, call: _Call, error: BaseException, *, is_overdue: bool) -> None:
         caller, now = self._caller, monotonic()
@@ -588,11 +638,19 @@ class Window:
             return
         is_new = call.first_failed_at == inf
         call.first_failed_at = min(call.first_failed_at, now)
-        decision = caller.decided(error, call.tried, self._known_of(call, error, is_overdue=is_overdue))
+        known = self._known_of(call, error)
+        if self._fallback is None:
+            decision = caller.decided(error, call.tried, known)
+        else:
+            missing = () if call.lookup is None else call.lookup.missing
+            decision = self._fallback.decided(error, call.tried, known, missing, behind=MOST_ROWS)
         call.decision, then = decision, decision.then
+        if then in (Then.HOLD, Then.FALL_BACK):
+            self._failed_for_fallback(call, error, decision)
+            return
         is_last = then is Then.NEW_PROCESS and not self._is_resumable
-        if is_last or then in (Then.FALL_BACK, Then.FAIL) or decision.tries >= caller.tries.most:
-            self._fail(call, error, ends_attempt=is_last or (is_overdue and not self._is_given_up(call)))
+        if is_last or then is Then.FAIL or decision.tries >= caller.tries.most:
+            self._fail(call, error, ends_attempt=is_last or (is_overdue and not self._is_given_up()))
             return
         if then is Then.WAIT:
             if is_new and self._refused is not None:
@@ -606,12 +664,10 @@ class Window:
         if then not in (Then.WAIT, Then.FAIL_TASK):
             self._tell_error(call)
 
-    def _known_of(self, call: _Call, error: BaseException, *, is_overdue: bool) -> Failure:
+    def _known_of(self, call: _Call, error: BaseException) -> Failure:
         assert call.snapshot is not None
         caller = self._caller
-        # A hang may be an outage, and then every row would fall back.
-        has_evidence = not is_overdue or (call.tried.failures > 0 and call.first_failed_at < self._good_until)
-        has_fallback = self._fallback is not None and isinstance(error, Exception) and has_evidence
+        has_fallback = self._fallback is not None and isinstance(error, Exception)
         if not call.snapshot.is_complete:
             caller.why_repeats = CANNOT_RESTORE
             if has_fallback and not self._is_resumable:  # the tries of its task stand in for its own
@@ -629,11 +685,9 @@ class Window:
     def _is_resumable(self) -> bool:
         return self._caller.run is not None and self._caller.run.is_resumable
 
-    def _is_given_up(self, call: _Call) -> bool:
-        """Whether its fallback or `skip:N` takes a call that has failed in its last try."""
-        assert call.decision is not None
-        has_evidence = self._skips_errors and self._is_resumable and self._caller.tries.most > 1
-        return call.decision.then is Then.FALL_BACK or has_evidence
+    def _is_given_up(self) -> bool:
+        """Whether `skip:N` takes a call that has failed in its last try."""
+        return self._skips_errors and self._is_resumable and self._caller.tries.most > 1
 
     def _tell_error(self, call: _Call) -> None:
         assert call.error is not None
@@ -645,7 +699,10 @@ class Window:
     def _end_pause(self, call: _Call) -> None:
         if not self._running:  # otherwise it would hold up all calls, for each error
             collect_cycles()
-        self._doubt(call)
+        if call.held is None:
+            self._doubt(call)
+        else:
+            self._hold(call)
 
     def _doubt(self, call: _Call) -> None:
         if call.witness_from is None or self._good_from > call.witness_from:
@@ -657,7 +714,7 @@ class Window:
     def _retry(self, call: _Call) -> None:
         if call.witness_from == -inf:
             self._tell_error(call)
-        call.error = call.decision = None
+        call.error = call.decision = call.held = None
         self._make_ready(call)
 
     def _settle_doubts(self) -> None:
@@ -678,18 +735,13 @@ class Window:
             return True
         if type(call.error) is CallTimeout:  # only a new process can give the evidence against it
             return False
-        if self._fallback is not None and self._good_until == -inf:  # a new process would be no better
-            return True
         return self._rows is None and any(one.state is _State.DONE for one in self._waiting)
 
     def _fail(self, call: _Call, error: BaseException, *, ends_attempt: bool = False) -> None:
         call.error = error
-        falls_back = call.decision is not None and call.decision.then is Then.FALL_BACK
-        if falls_back:
-            clear_frames(error)
-        elif self.calls.is_lenient and (ends_attempt or self._fallback is not None):
+        if self.calls.is_lenient and (ends_attempt or self._fallback is not None):
             vars(error)["ends_attempt"] = True  # see `lenient_results`
-        self._is_doomed |= ends_attempt or not (falls_back or self._skips_errors)
+        self._is_doomed |= ends_attempt or not self._skips_errors
         self._finish(call, _State.FAILED)
 
     def _finish(self, call: _Call, state: _State) -> None:
@@ -698,18 +750,153 @@ class Window:
         if not is_in_flight:
             return
         self._in_flight -= 1
-        keys = () if call.lookup is None else call.lookup.missing
-        for other in [other for key in keys for other in self._sharing.pop(key, ())]:
+        if call.lookup is None:
+            return
+        for other in [other for key in call.lookup.missing for other in self._sharing.pop(key, ())]:
             other.state = _State.READ
             self._begin(other, other.rows, other.path)
 
+    # -- with a fallback ---------------------------------------------------------------------------------
+
+    def _failed_for_fallback(self, call: _Call, error: BaseException, decision: Decision) -> None:
+        assert self._fallback is not None
+        assert call.snapshot is not None
+        holds, cursor = self._fallback.holds, self._input.cursor()
+        clear_frames(error)
+        self._input.return_to(call.cursors[-1] if call.cursors else cursor)
+        held = holds.failed(error, call.tried, call.snapshot, self._number_of(call))
+        self._input.return_to(cursor)
+        is_halved = self._cache and call.lookup and self._cache.halves(call.lookup.missing, error)
+        if decision.then is Then.FALL_BACK or is_halved:
+            self._give_up(call, held)
+            return
+        call.held, call.error, call.state = holds.hold(held), error, _State.PAUSING
+        self._owes_witness = True
+        heappush(self._pausing, (monotonic() + decision.pause_s, next(self._order), call))
+
+    def _give_up(self, call: _Call, held: HeldCall) -> None:
+        call.held, call.error, call.tried = held, held.error, held.tried
+        call.decision = Decision(Then.FALL_BACK, call.tried.failures)
+        self._finish(call, _State.FAILED)
+
+    def _hold(self, call: _Call) -> None:
+        assert self._fallback is not None
+        assert call.held is not None
+        if not self._fallback.is_scouted and self._fallback.holds.is_released(call.held):
+            self._go_on(call)
+            return
+        call.state = _State.HELD
+        self._in_flight -= 1
+        self._held.append(call)
+
+    def _release_held(self) -> None:
+        held, self._held = self._held, []
+        self._in_flight += len(held)
+        for call in held:
+            self._hold(call)
+
+    def _go_on(self, call: _Call) -> None:
+        assert call.held is not None
+        if call.held.has_last_try:
+            call.tried = call.held.tried
+            self._retry(call)
+        else:
+            self._give_up(call, call.held)
+
+    def _settle_held(self) -> None:
+        assert self._fallback is not None
+        is_at_end = self._rows is None and self._read_error is None
+        held = [call.held for call in self._held if call.held is not None]
+        self._mark_idle(0.0)
+        self._fallback.holds.settle(held, may_wait=self._stash_finished if is_at_end else None)
+        self._release_held()
+
+    def _tried_aside(self, argument: Any) -> list[Any]:
+        """Make one try beside the rows, and serve the others meanwhile."""
+        call = self._aside = _Call(self._caller.row or 0, Tried(0))
+        call.rows = argument if self.calls.takes_batches else [argument]
+        call.path = vars(task).get("input_path"), task._part_path
+        self._in_flight += 1
+        self._make_ready(call)
+        try:
+            self._wait_for(call)
+        finally:
+            self._aside = None
+        assert call.last is not None
+        if call.error is not None:
+            raise call.error
+        self._count(call.last)
+        return released(call.last.results)
+
+    def _scouted(self, call: _Call) -> Iterable[Any]:
+        assert self._fallback is not None
+        if call.state is _State.HELD and call.held is not None:
+            self._held.remove(call)
+            self._in_flight += 1
+            self._finish(call, _State.FAILED)
+            self._fallback.holds.stash_call(call.held)
+        elif call.state is _State.DONE:
+            self._stash_call(call)
+        else:
+            with suppress(Held):
+                deque(self._results(call), maxlen=0)
+        return ()
+
+    # -- the stash ---------------------------------------------------------------------------------------
+
+    def _number_of(self, call: _Call) -> int:
+        return call.number if self._caller.run is not None and call.read else self._caller.number
+
+    def _recall(self, call: _Call) -> bool:
+        """Take what an earlier attempt has left of a call. Return whether there was anything."""
+        is_stored = call.state is _State.DONE
+        key = key_of(self._number_of(call), call.rows if is_stored else self._argument(call))
+        earlier = self._stash.take(key) if self._fallback is None else self._fallback.holds.recalled(key)
+        if isinstance(earlier, HeldCall) and not is_stored:
+            call.held, call.error = earlier, earlier.error
+            self._hold(call)
+            return True
+        if not isinstance(earlier, Finished) or is_stored != (call.lookup is not None):
+            return False
+        call.last = Try(list, self._ended, counters=Counter(earlier.counters), listed=earlier.listed)
+        call.last.results = earlier.results
+        self._weigh(call, earlier.results)
+        if not is_stored:
+            self._finish(call, _State.DONE)
+        return True
+
+    def _stash_call(self, call: _Call) -> bool:
+        one = call.last
+        if one is None:  # its rows have stored results
+            return True
+        is_stored = call.lookup is not None
+        key = key_of(self._number_of(call), call.rows if is_stored else self._argument(call))
+        results = one.results if is_stored else released(one.results)
+        return self._stash.add(key, Finished(results, dict(one.counters), one.listed))
+
+    def _stash_finished(self) -> bool:
+        """Prepare the calls that wait for their turn for another attempt. Return whether none is lost."""
+        is_complete = True
+        for call in self._waiting:
+            if call.state is _State.DONE:
+                is_complete &= self._stash_call(call)
+            elif call.state is _State.FAILED and call.held is not None and self._fallback is not None:
+                is_complete &= self._fallback.holds.stash_call(call.held)
+        return is_complete
+
+    # -- closing -----------------------------------------------------------------------------------------
+
     def _close(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         """Wait for the running calls, whose results may go to a cache. The task may not outlive them."""
-        self._drop_calls(0.0 if isinstance(error, KeyboardInterrupt) else LAST_CALLS_S)
+        is_interrupted = isinstance(error, KeyboardInterrupt)
+        stashes = (
+            error is not None and self._repeats and not (is_interrupted or isinstance(error, MemoryError))
+        )
+        self._drop_calls(0.0 if is_interrupted else LAST_CALLS_S, stashes=stashes)
         if self._running:
             self._input.leave_calls_running()
 
-    def _drop_calls(self, wait_s: float) -> None:
+    def _drop_calls(self, wait_s: float, *, stashes: bool = False) -> None:
         self._mark_idle(2 * LAST_CALLS_S)
         self._is_dropping = True
         if self._cache is not None or not self._is_async:
@@ -718,9 +905,11 @@ class Window:
             for one in self._running:
                 loop_of_process().cancel(one)
             self._await_running(wait_s)
+        if stashes:
+            self._stash_finished()
         self.finished_ahead += sum(len(call.read) for call in self._waiting if call.state is _State.DONE)
         self._room_bytes += sum(call.weight_bytes for call in self._waiting)
-        for calls in (self._waiting, self._ready, self._pausing, self._doubted, self._sharing):
+        for calls in (self._waiting, self._ready, self._pausing, self._doubted, self._held, self._sharing):
             calls.clear()
         self._in_flight, self._read_error = len(self._running), None
         self._is_dropping = self._is_doomed = False

@@ -19,8 +19,6 @@ Shell: runs user code, reads the clock, and shares files with the stage's other 
 
 from __future__ import annotations
 
-import os
-import pickle
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from itertools import chain, islice
@@ -32,6 +30,7 @@ from mapreduce.errors import BadValue
 from mapreduce.fragments import FailedCall, Trial
 from mapreduce.instances import instance_of
 from mapreduce.tasks.attempts.skipped_records import Skipped
+from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW, CallMark
 from mapreduce.tasks.division.tape_values import opened, pickle_of_row
 from mapreduce.tasks.division.task_functions import Transform
@@ -71,7 +70,7 @@ class Witnesses:
     """Follows the calls of an attempt that may skip rows, or give them to a fallback.
 
     Args:
-        stage_path: See `CallSetup`.
+        files: The stage's attempts on this machine share them.
         users: The user's functions are known by their indexes in this list.
         multiple: A call takes so many rows.
         is_chain: They are a dataset's, whose `Chain` calls `reaching`. Any other mapper gets every row.
@@ -84,7 +83,7 @@ class Witnesses:
 
     def __init__(
         self,
-        stage_path: str,
+        files: StageFiles,
         users: Sequence[Any],
         mark: CallMark,
         outside: Callable[[], AbstractContextManager[None]],
@@ -94,7 +93,7 @@ class Witnesses:
     ) -> None:
         self.repeated: Any = None
         self.users = users
-        self._stage_path = stage_path
+        self._files = files
         # It has each function's index, by its id.
         self._numbers = {id(function): number for number, function in enumerate(users)}
         self._mark = mark  # It tells the parent to which function the row has come.
@@ -116,12 +115,14 @@ class Witnesses:
                     self.called.add(number)
             yield row
 
-    def watching(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
-        """Stand for `transform`, and record this process's first successes."""
+    def watching(self, transform: Transform, while_held: Transform, rows: Iterator[Any]) -> Iterator[Any]:
+        """Stand for `transform`, and record this process's first successes. A held row prolongs its call."""
         functions = len(self._numbers)
         while len(self._earlier.called) < functions:
             for row in rows:
-                yield from self.watched(transform, row, islice(rows, self._multiple - 1))
+                yield from self.watched(
+                    transform, row, chain(islice(rows, self._multiple - 1), while_held(rows))
+                )
                 break
             else:
                 return
@@ -129,12 +130,12 @@ class Witnesses:
 
     def has_one_for(self, call: FailedCall) -> bool:
         """Whether a row that has failed on this machine has had a witness since."""
-        began_at = self._read(f"witness.{call.function}")
+        began_at = self._files.read(f"witness.{call.function}")
         return isinstance(began_at, float) and began_at >= call.failed_at
 
     def good_row(self, function: int) -> tuple[str, Any] | None:
         """Return a row that has come to this function and succeeded, behind its `task.input_path`."""
-        found = self._read(f"good.{function}")
+        found = self._files.read(f"good.{function}")
         return None if found is None else (found[0], opened(found[1]))
 
     def fell_back(self) -> None:
@@ -164,25 +165,11 @@ class Witnesses:
         with self._outside():
             for number in self._reached - self._earlier.reached:
                 if good_row:
-                    self._write(f"good.{number}", good_row)
+                    self._files.write(f"good.{number}", good_row)
             for number in self.called - self._earlier.called:
-                self._write(f"witness.{number}", began_at)
+                self._files.write(f"witness.{number}", began_at)
         self._earlier.reached |= self._reached
         self._earlier.called |= self.called
-
-    def _write(self, suffix: str, content: object) -> None:
-        path = f"{self._stage_path}.{suffix}"
-        with suppress(OSError, MemoryError):  # without it, a trial takes longer
-            with open(f"{path}.{os.getpid()}", "wb") as file:
-                pickle.dump(content, file)
-            os.replace(file.name, path)
-
-    def _read(self, suffix: str) -> Any:
-        try:
-            with open(f"{self._stage_path}.{suffix}", "rb") as file:
-                return pickle.load(file)
-        except (OSError, EOFError, pickle.UnpicklingError):
-            return None
 
 
 class RowTrial:

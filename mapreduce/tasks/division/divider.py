@@ -190,8 +190,8 @@ class Divider(TapedRun):
 
     def _result_iterators(self, transform: Transform, rows: Iterator[Any]) -> Iterator[Iterator[Any]]:
         taping = self.taping
-        if self.caller.trial is not None:
-            self.caller.trial.take(transform, rows)
+        if self.caller.search is not None:
+            self.caller.search.take(transform, rows)
             return
         if not self.replay.is_over:
             yield self.replay.results(rows)

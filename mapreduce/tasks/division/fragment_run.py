@@ -27,6 +27,7 @@ from mapreduce.tasks.division.task_functions import Transform
 from mapreduce.tasks.division.whole_reasons import undeclared
 
 if TYPE_CHECKING:
+    from mapreduce.tasks.calls.scouting import Scout
     from mapreduce.tasks.calls.witnesses import RowTrial
 
 __all__ = ["FragmentRun"]
@@ -79,8 +80,8 @@ class FragmentRun(TapedRun):
 
     def run(self, transform: Transform, source: TapeReader) -> tuple[TapeExtent, Summary]:
         """Pass the fragment's rows, or the first of them, and describe the tape."""
-        if self.caller.trial is not None:
-            self._hold_trial(self.caller.trial, transform, source)
+        if self.caller.search is not None:
+            self._hold_trial(self.caller.search, transform, source)
         transform = self._witnessed(transform)
         self._tasks_state = source.summary.state
         why_whole = ""
@@ -96,7 +97,7 @@ class FragmentRun(TapedRun):
         row_cost_s = 0.0 if self._forcing else self.taping.cost_s / (end.row - begin.row)
         return self._extent(begin, end)._replace(row_cost_s=row_cost_s), self._summary(begin, end)
 
-    def _hold_trial(self, trial: RowTrial, transform: Transform, source: TapeReader) -> NoReturn:
+    def _hold_trial(self, trial: RowTrial | Scout, transform: Transform, source: TapeReader) -> NoReturn:
         """Any stored row of the task may be the witness."""
         self.mark_rules()
         trial.begin_at(source.summary.stop)

@@ -161,7 +161,9 @@ class TapedRun(ABC):
 
     def _witnessed(self, transform: Transform) -> Transform:
         witnesses = self.caller.witnesses
-        return transform if witnesses is None else partial(witnesses.watching, transform)
+        return (
+            transform if witnesses is None else partial(witnesses.watching, transform, self.caller.while_held)
+        )
 
     # -- many calls at once ----------------------------------------------------------------------------
 

@@ -4,6 +4,9 @@ A *call* takes a row or a batch. The function is a chain of iterators that never
 over when the function asks for the next one's first row. Results pass on at once, as the very objects that
 the function gave, so a tape cannot show in a task that stays whole.
 
+Only a function that holds a row reads ahead (`mapreduce.tasks.calls.holding`). Its call then lasts until no
+row is held.
+
 Following a call costs more than finding a result in a cache. So where that is possible, stored results go
 straight to the tape. They cannot be left out: another machine may not have them yet.
 
@@ -75,8 +78,8 @@ class Taping:
 
     # So many attributes would get a dict, which slows the loops.
     __slots__ = (
-        "_before_call", "_caller", "_entered_at", "_gives_pairs", "_judge", "_left_at", "_listed",
-        "_mark", "_may_give_more", "_multiple", "_pickler", "_report_skipped", "_stored", "_tape",
+        "_before_call", "_caller", "_entered_at", "_gives_pairs", "_is_prolonged", "_judge", "_left_at",
+        "_listed", "_mark", "_may_give_more", "_multiple", "_pickler", "_report_skipped", "_stored", "_tape",
         "_unfollowed", "_values_s", "allowance_s", "check", "copies", "counters", "error", "first",
         "has_given", "held", "is_given_up", "is_inside", "is_quick", "number", "pace", "skipped", "start",
     )  # fmt: skip
@@ -90,6 +93,7 @@ class Taping:
         self.first: int | None = None
         self.held: list[Any] = []
         self.has_given = self.is_given_up = self.is_quick = self.is_inside = False
+        self._is_prolonged = False  # The running call has taken further rows, since some are held.
         self.error: Exception | None = None
         self.skipped = 0
         self._listed: list[str] = []  # The running call has given these reasons to `task.report_skipped`.
@@ -172,7 +176,8 @@ class Taping:
     ) -> Iterator[Iterator[Any]]:
         missed: list[Any] = []
         while first := missed or list(islice(rows, 1)):
-            yield self._followed(transform, chain(first, islice(rows, ROWS_AFTER_MISS if missed else 0)))
+            more = islice(rows, ROWS_AFTER_MISS if missed else 0)
+            yield self._followed(transform, chain(first, more, self._caller.while_held(rows)))
             if self.held:
                 return
             missed = []
@@ -221,7 +226,10 @@ class Taping:
                     raise
             else:
                 self._end_call()
-                return
+                if not self._caller.is_cut:
+                    return
+                self._caller.is_cut = False
+                continue
             began_at = monotonic()
             self._caller.pause()
             self.pace.failed_s += monotonic() - began_at
@@ -230,7 +238,7 @@ class Taping:
     def _passed(self, rows: Iterator[Any]) -> Iterator[Any]:
         """This runs for each row, so the usual case makes few calls."""
         self._leave()
-        tries = self._caller.tries
+        tries, holding = self._caller.tries, self._caller.holding
         mark = self._mark
         pace = self.pace
         for row in rows:
@@ -256,9 +264,23 @@ class Taping:
             yield row
             if self.is_inside:
                 self._leave()
-            if not self.number % self._multiple:
+            if self.number % self._multiple:
+                continue
+            if not holding:
                 self._end_call()
+            elif not self._prolongs_call():
+                break
         self._enter()
+
+    def _prolongs_call(self) -> bool:
+        """Rows are held. A crash may be that of the next row now, unless that has its own tries."""
+        if self.number in self._caller.tries.earlier:
+            self._caller.is_cut = True
+            return False
+        self._is_prolonged = True
+        self._caller.renew_limit()
+        self._caller.setup.mark.set_oldest(self.number, 0.0)
+        return True
 
     def _may_pass(self, row: object, is_costly: bool, has_failed: bool) -> bool:
         if is_costly:
@@ -275,6 +297,8 @@ class Taping:
             return
         self.first = None
         self.has_given = False
+        if self._is_prolonged:
+            self._end_prolonging()
         self._mark[ROW] = 0.0
         self._mark[AT] = self._left_at
         self.copies.kept.clear()
@@ -284,6 +308,10 @@ class Taping:
         pace.long_calls += call_s >= LONG_CALL_S
         if self._caller.tries.failures:
             self._caller.tries.end()
+
+    def _end_prolonging(self) -> None:
+        self._is_prolonged = False
+        self._caller.setup.mark.set_oldest(None, 0.0)
 
     def _is_repeated(self, error: BaseException) -> bool:
         if not self.is_inside:  # the reader has failed
@@ -295,6 +323,9 @@ class Taping:
         call_s = self.pace.function_s - self._before_call[0]
         self.pace.long_calls += call_s >= LONG_CALL_S
         began_at = self._left_at - call_s
+        if self._is_prolonged:
+            self._end_prolonging()
+        self._caller.is_cut = False
         repeats = self._caller.repeats(error)
         self.pace.failed_s += monotonic() - began_at
         return repeats

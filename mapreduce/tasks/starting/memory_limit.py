@@ -10,9 +10,12 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 
-__all__ = ["limit_memory", "memory_limit_bytes", "use_memory_reserve"]
+__all__ = ["limit_memory", "memory_limit_bytes", "use_memory_reserve", "waiting_room_bytes"]
 
 RESERVE_BYTES = 32 << 20
+# Calls that wait for their turn may weigh this fraction of the memory limit, or so much without one.
+WAITING_FRACTION = 0.125
+UNLIMITED_WAITING_BYTES = 256 << 20
 _raise_limit: list[Callable[[], None]] = []
 
 
@@ -33,6 +36,11 @@ def memory_limit_bytes() -> int:
     """Return what this process may allocate; 0 for no limit."""
     limit_bytes = resource.getrlimit(resource.RLIMIT_DATA)[0]
     return 0 if limit_bytes == resource.RLIM_INFINITY else limit_bytes
+
+
+def waiting_room_bytes() -> int:
+    """Return how much the rows and results may weigh that wait behind an unfinished call."""
+    return int(WAITING_FRACTION * memory_limit_bytes()) or UNLIMITED_WAITING_BYTES
 
 
 def use_memory_reserve() -> None:

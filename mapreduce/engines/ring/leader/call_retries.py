@@ -32,13 +32,14 @@ from typing import NamedTuple
 
 from mapreduce.engines.protocol.divisions import Gap
 from mapreduce.engines.protocol.failed_calls import FailedCalls
+from mapreduce.engines.protocol.held_rows import HeldRows
 from mapreduce.engines.protocol.messages import CallFailure
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool
 from mapreduce.engines.ring.leader.suitability import Suitability
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.errors import Cause
-from mapreduce.fragments import FailedCall, TapeExtent
+from mapreduce.fragments import FailedCall, Hold, TapeExtent
 from membership.view import NodeId
 
 __all__ = ["CallRetries"]
@@ -69,12 +70,45 @@ class CallRetries:
         self._peers = peers
         self._suitability = suitability
         self._max_attempts = max_attempts
+        self.held = HeldRows(pool, max_attempts)
+        self._with_held_rows: set[int] = set()  # these unfinished tasks have had some
         self._pending: dict[int, dict[int, _Retry]] = {}  # by task and row, until a tape has its result
         self._unaware: set[tuple[int, int]] = set()  # attempts, with a row that has failed since their grant
 
     def among(self, node: NodeId, task: int, start: int, stop: float = inf) -> tuple[CallFailure, ...]:
         """Return what an attempt of these rows on this peer must know."""
-        return tuple([CallFailure(*call) for call in self._calls.among(task, start, stop, node)])
+        calls = self._calls.among(task, start, stop, node) + self.held.told(task, node, start, stop)
+        return tuple([CallFailure(*call) for call in calls])
+
+    def rows_held(self, attempt: GrantedAttempt, call: FailedCall, failure: Failure, now: float) -> str:
+        """End an attempt with held rows. Return why the job fails; "" if it goes on."""
+        task, node = attempt.task, attempt.worker
+        suitability = self._suitability
+        why = self.held.ended(attempt, call, failure.message, node, self._able(task))
+        if self.held.is_down(node) and call.hold != Hold.STALE:
+            suitability.rests.rest(node, now)
+        self._with_held_rows.add(task)
+        self._shun_for_held(task, now)
+        return why
+
+    def go_on(self, now: float, *, has_gaps: bool) -> bool:
+        """Release the held rows if the stage is idle. Return whether there were any."""
+        if not self.held.go_on(self._suitability.workers, has_gaps=has_gaps):
+            return False
+        self._shun_for_all_held(now)
+        return True
+
+    def _shun_for_all_held(self, now: float) -> None:
+        self._with_held_rows = {task for task in self._with_held_rows if not self._pool.is_committed(task)}
+        for task in sorted(self._with_held_rows):
+            self._shun_for_held(task, now)
+
+    def _shun_for_held(self, task: int, now: float) -> None:
+        """A reduce task moves only if its partition is sent elsewhere."""
+        self._shun(task, now)
+        reducers, node = self._suitability.reducers, self.held.reported_on(task)
+        if reducers is not None and self._pool.waits(task) and node in self._pool.avoids(task):
+            reducers.failed(NodeId(node), task, self._suitability.workers)
 
     def is_outdated(self, attempt: GrantedAttempt, call: FailedCall, replayed_rows: int) -> bool:
         """Whether a twin of the attempt has meanwhile saved the row's result, or counted this try."""
@@ -140,6 +174,7 @@ class CallRetries:
         if extent.start < extent.stop:
             self._suitability.rests.clear(node)
         self._calls.taped(task, extent, node)
+        self.held.advanced(node, has_worked=extent.start < extent.stop)
         pending = self._pending.get(task, {})
         for row in [row for row in pending if extent.start <= row < extent.stop]:
             del pending[row]
@@ -147,6 +182,7 @@ class CallRetries:
 
     def tick(self, now: float) -> None:
         """End the waits that are over."""
+        self._shun_for_all_held(now)
         for task, pending in list(self._pending.items()):
             if not pending or self._pool.is_committed(task):
                 del self._pending[task]
@@ -154,12 +190,17 @@ class CallRetries:
 
     def waits_in(self, gap: Gap) -> bool:
         """Whether a gap has a row that is to be tried again."""
+        if self.held.has_rows_in(gap.task, gap.start, gap.stop):
+            return True
         return any(gap.start <= row < gap.stop for row in self._pending.get(gap.task, ()))
 
     def avoided(self, task: int, now: float, start: int = 0, stop: float = inf) -> set[NodeId]:
         """Return the peers that should not get these rows now."""
         retries = (one for row, one in self._pending.get(task, {}).items() if start <= row < stop)
-        return {node for retry in retries if now < retry.until for node in retry.avoided}
+        avoided = {node for retry in retries if now < retry.until for node in retry.avoided}
+        if avoided or task not in self._with_held_rows:
+            return avoided
+        return set(map(NodeId, self.held.avoided(task, self._able(task), start, stop)))
 
     def _shun(self, task: int, now: float) -> None:
         self._pool.shun(task, self.avoided(task, now))

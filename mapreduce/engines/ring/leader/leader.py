@@ -595,7 +595,7 @@ class Leader:
                 self._out.send_all(run.grants.claim(peer, claim, now))
         more_held = self._granted_generation != self._tracker.generation
         self._granted_generation = self._tracker.generation
-        self._out.send_all(run.grants.go_on(now, more_held=more_held))
+        self._out.send_all(run.go_on(now, more_held=more_held))
 
     def _ask_inventories(self, now: float) -> None:
         if self._proposals.final_change is None:  # else the job is ending

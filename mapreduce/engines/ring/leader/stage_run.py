@@ -19,6 +19,7 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failed_calls import FailedCalls, given_up_limit
 from mapreduce.engines.protocol.failures import (
     final_failure,
+    held_failure,
     is_for_lack_of_room,
     is_innocent,
     may_retry,
@@ -51,13 +52,17 @@ from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import KeptLost
+from mapreduce.fallback_counts import has_worked
 from mapreduce.fragments import FailedCall
 from mapreduce.packing.specs.spec import JobPlan, PackedColumn
 from mapreduce.plan import MAX_TASKS, task_name
+from mapreduce.reports.traces.journal import records_read
 from mapreduce.system.plain_text import job_list
 from membership.view import NodeId
 
 __all__ = ["StageRun"]
+
+UNFIT_ADVANCES = 100  # after an outage, a peer may rest while others finish some tasks
 
 
 class StageRun:
@@ -151,6 +156,7 @@ class StageRun:
             recorded=self.fragments.recorded,
             running=self.running,
         )
+        self._named: set[str] = set()  # as unfit
         self._plan = plan
         self._peers = peers
         self._tracker = tracker
@@ -335,6 +341,10 @@ class StageRun:
         self._end(worker, item.attempt, item.result.took_s if is_typical else None)
         self.suitability.finished(worker, item.task, item.result, now)
         self._retries.finished(worker, item.task, now, has_rows=not has_read_nothing(item.result))
+        has_called = has_worked(item.result.counters) and not winner.first_row
+        self._retries.held.finished(
+            item.task, worker, records_read(item.result.measures), has_worked=has_called
+        )
         self.grants.finished(winner, item.result, now)
         if item.result.sample is not None:
             self.samples[item.task] = item.result.sample
@@ -356,6 +366,8 @@ class StageRun:
         if report.attempt not in self.pool.attempts:
             return None
         failure = replace(report.failure, node=peer.node, measures=b"")
+        if report.call is not None and report.call.hold:
+            return self._rows_held(peer, report, failure, now)
         self._journal.failed(report.attempt, report.task, peer.node, report.failure)
         attempt = self.pool.attempts[report.attempt]
         if (call := self._call_to_blame(report)) is not None:
@@ -386,6 +398,38 @@ class StageRun:
         elif is_refused or ((may_retry(failure) or is_for_lack_of_room(failure)) and tried < max_attempts):
             return None
         return final_failure(failure, step.name, self.stage.kind, report.task, tried, max_attempts)
+
+    def _rows_held(self, peer: PeerState, report: Failed, failure: Failure, now: float) -> Failure | None:
+        assert report.call is not None
+        self.fragments.is_in_use = True
+        peer.attempts.pop(report.attempt, None)
+        why = self._retries.rows_held(self.pool.attempts[report.attempt], report.call.call, failure, now)
+        has_gaps = bool(self.fragments.divisions.gaps())
+        why = why or self._retries.held.why_nothing_works(self.suitability.workers, has_gaps=has_gaps)
+        if why or report.call.tries:
+            self._journal.failed(report.attempt, report.task, peer.node, report.failure)
+            self._counts.unsaved["failed_attempts"] += 1
+        else:  # it only waits
+            self._journal.returned(report.attempt)
+            self._counts.given_back(report.attempt)
+        return held_failure(failure, self._plan.steps[self.stage.step].name, why) if why else None
+
+    def go_on(self, now: float, *, more_held: bool) -> Messages:
+        """See `Grants.go_on`. Held rows may have been released too."""
+        messages = []
+        if self._retries.held:
+            self._retries.go_on(now, has_gaps=bool(self.fragments.divisions.gaps()))
+            messages = self.grants.grant_to_all(now)
+        return messages + self.grants.go_on(now, more_held=more_held)
+
+    def unfit_peers(self) -> list[tuple[NodeId, str]]:
+        """Return each peer on which nothing works while others do, once, with its error."""
+        if not self._retries.held:
+            return []
+        unfit = self._retries.held.unfit(1 if self.is_finished else UNFIT_ADVANCES)
+        new = [(NodeId(node), reason) for node, reason in unfit.items() if node not in self._named]
+        self._named.update(unfit)
+        return new
 
     def _call_to_blame(self, report: Failed) -> FailedCall | None:
         if report.call is None or is_innocent(report.failure) or is_for_lack_of_room(report.failure):

@@ -42,6 +42,7 @@ from membership.view import NodeId, View
 
 __all__ = ["WorkerMessages"]
 
+UNFIT = "no row works on this peer, so the step runs on the others"
 UNSAVED = "cannot save the progress of a slow task, so a failure may repeat more of its calls"
 
 
@@ -122,6 +123,8 @@ class WorkerMessages:
                 self.stage.permits.ended(item.attempt for item in message.items)
                 if message.stage == run.stage.index:
                     self.out.send_all(run.finished(peer.node, message, now))
+                    for node, reason in run.unfit_peers():
+                        self.out.event("warning", node, f"{UNFIT}: {reason}", now, subject="unfit")
                     self.proposals.gather(run, now)
                 else:
                     self.out.send(peer.node, run.settled(peer.node, [i.attempt for i in message.items])[1])
@@ -172,7 +175,8 @@ class WorkerMessages:
     ) -> None:
         if message.stage == run.stage.index:
             name = task_name(run.stage.kind, message.task)
-            self.out.event("failed", peer.node, f"{name}: {message.failure.message}", now)
+            if message.call is None or not message.call.hold or message.call.tries:  # else it only waits
+                self.out.event("failed", peer.node, f"{name}: {message.failure.message}", now)
             if (failure := run.failed(peer, message, now)) is not None:
                 self.fail(failure, now)
             elif (message.call or message.restart) and may_grant:

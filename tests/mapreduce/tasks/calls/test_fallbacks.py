@@ -2,6 +2,7 @@
 
 import asyncio
 import errno
+import time
 from dataclasses import replace
 
 import pytest
@@ -9,7 +10,7 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.records.shuffle.run_format import note_failed_read
-from mapreduce.tasks.calls import fallbacks, retry_rule
+from mapreduce.tasks.calls import fallbacks, holds, retry_rule
 from mapreduce.tasks.child import function_state
 from tests.mapreduce.tasks.calls.test_retries import busy as busy  # noqa: PLC0414 - a fixture
 from tests.mapreduce.tasks.calls.test_retries import failing
@@ -50,6 +51,7 @@ def inline(busy, tmp_path, monkeypatch):
 def options(request, monkeypatch):
     if request.param:
         monkeypatch.setattr(retry_rule, "FIRST_PAUSE_S", 0.0)
+        monkeypatch.setattr(holds, "monotonic", time.monotonic)  # as the window's
     return request.param
 
 
@@ -92,8 +94,8 @@ def test_with_one_attempt_it_acts_at_once(busy, options):
     )
 
 
-@pytest.mark.parametrize(("status", "calls"), [(400, 1), (404, 1), (402, 1), (401, 2), (408, 3), (500, 3)])
-def test_a_lasting_status_goes_to_it_at_once(busy, options, status, calls):
+@pytest.mark.parametrize(("status", "calls"), [(400, 1), (404, 1), (401, 3), (403, 3), (408, 3), (500, 3)])
+def test_a_status_that_refuses_the_row_saves_its_other_tries(busy, options, status, calls):
     rows = rr.read(busy.gzipped()).map(answering(busy, {50: status}), fallback=nothing, **options)
     assert rows.collect() == without([50])
     assert len(busy.calls) == ROWS - 1 + calls
@@ -105,14 +107,10 @@ def test_a_refusal_without_a_header_waits_two_minutes_and_then_has_its_attempts(
     assert busy.pauses == pytest.approx([1, 2, 4, 8, 16, 32, 57, 0, 6], rel=0.1)
 
 
-def test_over_ten_rows_in_succession_with_401_or_402_fail_the_job(busy, options):
-    def run(statuses):
-        return rr.read(busy.gzipped()).map(answering(busy, statuses), fallback=nothing, **options).collect()
-
+def test_many_rows_with_401_fall_back_while_others_work(busy, options):
     statuses = {number: 401 + number % 2 for number in range(50, 72)}
-    assert run(statuses | {60: 0, 71: 404}) == without({*statuses} - {60})
-    with pytest.raises(rr.TaskFailed, match=r"401 or 402 for 11 rows in succession.*line 61"):
-        run(statuses)
+    rows = rr.read(busy.gzipped()).map(answering(busy, statuses), fallback=nothing, **options)
+    assert rows.collect() == without(statuses)
 
 
 @pytest.mark.parametrize("rows", [10, 11])
@@ -124,12 +122,12 @@ def test_if_over_ten_rows_fall_back_and_none_works_the_last_output_stays(tmp_pat
     if rows == 10:
         fallen.write(tmp_path / "out", overwrite=True)
         return
-    with pytest.raises(rr.TaskFailed, match="failed for all 11 rows"):
+    with pytest.raises(rr.TaskFailed, match="no row has worked.*ZeroDivisionError"):
         fallen.write(tmp_path / "out", overwrite=True)
     assert rr.read(tmp_path / "out").collect() == ["1"]
 
 
-def test_a_stored_result_shows_that_it_works_and_only_the_other_rows_are_tried_again(busy, options):
+def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_needs_no_witness(busy, options):
     statuses = dict.fromkeys(range(50, 70), 404)
     service = answering(busy, statuses)
 
@@ -140,13 +138,13 @@ def test_a_stored_result_shows_that_it_works_and_only_the_other_rows_are_tried_a
         )
         return rows.collect(), len(busy.calls)
 
-    assert run(nothing) == (without(statuses), ROWS)
+    assert run(nothing)[0] == without(statuses)
     assert run(lambda _row, _error: None) == (without(statuses), 20)
     statuses.clear()
     assert run(nothing) == (without([]), 20)
 
 
-def test_a_stored_result_ends_a_succession_of_401(busy, options):
+def test_a_rerun_may_try_only_rows_with_401(busy, options):
     statuses = dict.fromkeys(range(5, ROWS, 10), 401)
     service = answering(busy, statuses)
     rows = rr.read(busy.gzipped()).map(service, cache="c", ignore_edits=True, fallback=nothing, **options)
@@ -159,7 +157,7 @@ def test_an_old_result_that_wins_under_redo_hides_no_expired_key(busy, options):
         return rr.read(busy.gzipped()).map(answering(busy, statuses), **more).collect()
 
     run({})
-    with pytest.raises(rr.TaskFailed, match="11 rows in succession"):
+    with pytest.raises(rr.TaskFailed, match="rows that had worked fail too"):
         run(dict.fromkeys(range(ROWS), 401), redo=lambda _: True)
 
 
@@ -194,13 +192,13 @@ def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
 def test_one_side_of_a_join_does_not_show_that_the_other_works(busy):
     left = rr.read(busy.path).map(lambda line: {"n": line}, fallback=lambda line, _: {"n": line})
     right = rr.read(busy.gzipped()).map(lambda line: {"n": line / 0}, fallback=lambda line, _: {"n": line})
-    with pytest.raises(rr.TaskFailed, match=f"failed for all {ROWS} rows"):
+    with pytest.raises(rr.TaskFailed, match="no row has worked"):
         left.join(right, on="n").collect()
 
 
 def test_each_row_of_a_batch_counts(options):
     rows = rr.items(range(11), per_task=11).map_batches(lambda _: 1 / 0, fallback=lambda *_: [], **options)
-    with pytest.raises(rr.TaskFailed, match="failed for all 11 rows"):
+    with pytest.raises(rr.TaskFailed, match="no row has worked.*ZeroDivisionError"):
         rows.collect()
 
 
@@ -381,11 +379,8 @@ def test_a_cancelled_call_needs_another_that_has_succeeded(busy, monkeypatch, at
 
     rows = rr.read(busy.gzipped()).map(service, concurrency=2, fallback=nothing)
     monkeypatch.setattr("mapreduce.tasks.calls.window.READ_AHEAD_TIMES", 20)
-    if attempts == 1:
-        with pytest.raises(rr.TaskFailed, match="ran longer"):
-            rows.collect()
-    else:
-        assert rows.collect() == without([0])
+    monkeypatch.setattr(holds, "monotonic", time.monotonic)
+    assert rows.collect() == without([0])
     assert len(hung) == attempts
 
 

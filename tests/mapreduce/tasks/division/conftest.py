@@ -7,7 +7,7 @@ import pytest
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_fragments import LocalFragments
-from mapreduce.tasks.calls import caller, inner_calls, witnesses
+from mapreduce.tasks.calls import caller, holds, inner_calls, witnesses
 from mapreduce.tasks.division import divider, own_time, taped_run, taping
 from tests.mapreduce.tasks.division.scenes import Scene
 
@@ -41,7 +41,7 @@ def scene(tmp_path, monkeypatch, tapes):
         made.saves.append(report.tape[:2])
         made.most_tapes = max(made.most_tapes, len(self._tapes[report.task]))
 
-    for module in (caller, divider, inner_calls, taped_run, taping, witnesses):
+    for module in (caller, divider, holds, inner_calls, taped_run, taping, witnesses):
         monkeypatch.setattr(module, "monotonic", lambda: made.now)
     monkeypatch.setattr(own_time, "ran_and_waited_s", made.ran_and_waited_s)
     monkeypatch.setattr(caller, "time", SimpleNamespace(sleep=made.pause))

@@ -1,0 +1,501 @@
+"""Lets a row fall back only where and while other rows work.
+
+Theory of operation
+-------------------
+An error does not say whose fault it is. So a call that keeps failing is *held* before its last try, until it
+has a *witness*: a real call of the same function that has begun after the failure, and succeeded in the same
+process. Mostly that is one of the next rows. `holding` and `window` read on for it, and keep the order.
+
+A *good row* has succeeded on this machine, or has a stored result. A *check* calls one again, and drops its
+result. The first line that applies holds:
+
+===============================================  ===========================================================
+calls are held, and                              then
+===============================================  ===========================================================
+they have a witness                              they get their last try, unless a status has refused their
+                                                 row; those that fail again fall back
+the cache notes them as fallen back              likewise
+fewer than ten are, and rows follow              the next rows are called; ten doubles with each good check
+no row has worked here, and fewer than 50 are    likewise
+the rows have ended, and the step has at most    they get their last try
+ten in all
+no row has worked on this machine                the attempt ends, and `scouting` seeks a row that works
+the rows have ended, and other tasks have rows   the attempt ends, and waits for a witness in its process
+all rows of the step have ended, and a call has  up to ten rows of a process get their last try
+succeeded less than a minute before them
+no good row may or can be repeated               they fall back when the rows end, or fill the memory
+a check succeeds                                 that is their witness
+checks of up to three good rows fail             it is an *outage*: they have used no try, and the attempt
+                                                 ends. One that would lose its results first waits here
+===============================================  ===========================================================
+
+`mapreduce.engines.protocol.held_rows` decides when and where an ended attempt goes on. Its held calls wait in
+the `stash`, so they are not repeated for that.
+
+Why it is safe
+--------------
+1. *An outage, a stale login or an unfit machine gives no row to the fallback.* Its evidence is a failure, a
+   success and a failure, one after another. The first two happen in one process.
+2. *A row is blamed only in a process that works.* Its last try may run in another one. That one's latest call
+   must have succeeded, or the row begins anew there.
+3. *A stored result is no witness*, and neither is a row that an earlier function has dropped. Only a call
+   that returns is.
+4. *A status only saves the last try.* It replaces no witness, and an outage makes it void.
+5. *A check leaves nothing.* It passes the cache by, and its counts and results are dropped.
+6. *With one attempt and no cache, no row is called twice.* There are no checks, and an attempt ends only if
+   the next one can take all its calls from the tape and the stash.
+7. *Holding ends.* Each line of the table releases the calls, or ends the attempt. The engine bounds those.
+
+Shell: runs user code, reads the clock, and shares files with the stage's other attempts on this machine.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from math import inf
+from time import monotonic
+from time import time as unix_time
+from typing import TYPE_CHECKING, Any, NoReturn
+
+from mapreduce.context import task
+from mapreduce.errors import BadValue, TaskFailed
+from mapreduce.fallback_counts import MOST_ROWS
+from mapreduce.fragments import Hold, outage_pause_s
+from mapreduce.instances import step_end
+from mapreduce.system.wait_scale import scaled
+from mapreduce.tasks.attempts.error_lines import error_line
+from mapreduce.tasks.calls.evidence import Evidence
+from mapreduce.tasks.calls.failed_frames import clear_frames
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot
+from mapreduce.tasks.calls.stash import Finished, Key, key_of, pickle_of_error
+from mapreduce.tasks.calls.statuses import answer_in
+from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.division.tape_values import opened, pickle_of_row
+from mapreduce.tasks.ranges.guards import readable_counters
+
+if TYPE_CHECKING:
+    from mapreduce.interfaces.datasets.functions import Call
+    from mapreduce.tasks.caching.cached_calls import CachedCalls
+    from mapreduce.tasks.calls.caller import Caller
+
+__all__ = ["Held", "HeldCall", "Holds"]
+
+GOOD_ROWS = 3  # a process shares so many, and a check tries so many: one may have gone bad
+MOST_ERRORS = 64  # a process keeps so many of its stashed errors, each of which may hold a connection
+OUTAGE_S = 120.0
+
+
+@dataclass(eq=False, slots=True)
+class HeldCall:
+    """A call that waits for a witness, or goes to the fallback.
+
+    Attributes:
+        tried: It has been through this.
+        error: Its latest try has raised it.
+        rows: It has so many rows.
+        position: It says where they come from.
+        key: The stash knows it by this.
+        is_restored: Its rows are as they were, so it can be repeated.
+        has_last_try: It is tried once more when it has a witness.
+        failed_at, worked_until, process: It has failed then, after a success at that time, in this process.
+    """
+
+    tried: Tried
+    error: BaseException
+    rows: int = 1
+    position: str = ""
+    key: Key | None = None
+    is_restored: bool = False
+    has_last_try: bool = False
+    failed_at: float = inf
+    worked_until: float = -inf
+    process: int = 0
+
+
+class Held(BaseException):
+    """Takes a call past its cache to the loop that holds it."""
+
+    def __init__(self, call: HeldCall) -> None:
+        super().__init__()
+        self.call = call
+
+
+@dataclass(slots=True)
+class _Process:
+    """What outlasts the attempts of a step.
+
+    Attributes:
+        latest: It is the latest row that has succeeded here, behind its `task.input_path`.
+        shared: So many good rows have been written for other processes.
+        has_proof: Some row is known to have worked on this machine.
+        is_awaited: Stashed calls wait for the next success.
+        is_stale: An outage has followed its successes.
+        errors: They belong to stashed calls.
+    """
+
+    evidence: Evidence = field(default_factory=Evidence)
+    latest: tuple[str | None, RowSnapshot] | None = None
+    shared: int = 0
+    has_proof: bool = False
+    is_awaited: bool = False
+    is_stale: bool = False
+    errors: dict[Key | None, BaseException] = field(default_factory=dict)
+
+
+_processes: dict[str, _Process] = {}  # by the function's name in the stage's files
+
+
+class Holds:
+    """Follows the module's table for one function in one attempt.
+
+    Attributes:
+        evidence: It is that of the process.
+        try_once: The function's loop sets it. It calls the function here, and returns a list or raises.
+        cache: It is the function's, or None.
+        stash: It has the function's calls of earlier attempts.
+    """
+
+    def __init__(self, call: Call, caller: Caller, has_worked: Callable[[], None]) -> None:
+        self._caller = caller
+        self._has_worked = has_worked  # It counts that for the step.
+        self._index = caller.index_of(call)  # So many of the user's functions come before it in its step.
+        self._name = f"{caller.setup.mapper}.{self._index}"
+        self._takes_batches = call.method == "map_batches"
+        self._files = caller.files
+        known_as = f"{self._files.prefix}.{self._name}"
+        if known_as not in _processes:
+            _processes[known_as] = _Process()
+            step_end.callback(_processes.pop, known_as)
+        self._process = _processes[known_as]
+        self.evidence = self._process.evidence
+        self.try_once: Callable[[Any], list[Any]] = list
+        self.cache: CachedCalls | None = None
+        self.stash = caller.stash_of(self._index)
+        self._began_at = monotonic()  # The attempt has come to the function then.
+        self._has_results = False  # Some call of this attempt has returned, or fallen back.
+        self._doubted_at = -inf  # The failures before this time have proved to be an outage.
+        if caller.outages:
+            self.evidence.doubt(caller.outages)
+        task._at_end.callback(self._share_stored_rows)
+
+    # -- what the loops report ---------------------------------------------------------------------------
+
+    def succeeded(self, began_at: float, now: float, argument: RowSnapshot, path: str | None) -> None:
+        """A real call has returned. This runs for each row."""
+        self.evidence.succeeded(began_at, now)
+        process = self._process
+        process.latest = path, argument
+        if not self._has_results or process.is_awaited or process.shared < GOOD_ROWS:
+            self._has_results = True
+            self._has_worked()
+            self._share([(path, argument)] if process.shared < GOOD_ROWS else [])
+
+    def fell_back(self) -> None:
+        """The fallback has run, which the end of this attempt would repeat."""
+        self._has_results = True
+
+    def failed(self, error: BaseException, tried: Tried, argument: RowSnapshot, number: int) -> HeldCall:
+        """Describe a call that has just failed, whose first row has this number on the tape."""
+        most = self._caller.tries.most
+        has_last_try = most > 1 and argument.is_complete and not tried.answer.refuses_row
+        rows = argument.restored()
+        call = HeldCall(tried, error, len(rows) if self._takes_batches else 1, self._caller.position())
+        call.is_restored, call.has_last_try = argument.is_complete, has_last_try
+        if argument.is_complete:
+            call.key = key_of(number, rows)
+        return call
+
+    def hold(self, call: HeldCall) -> HeldCall:
+        """Let that call wait for a witness from now on."""
+        evidence, tried = self.evidence, call.tried
+        evidence.held(call.rows)
+        evidence.are_guesses_over |= tried.waits.are_guesses_over
+        if call.has_last_try:
+            tried.failures = min(tried.failures, self._caller.tries.most - 1)
+        tried.is_witnessed = False
+        call.failed_at, call.worked_until, call.process = monotonic(), evidence.worked_until, os.getpid()
+        return call
+
+    def recalled(self, key: Key | None) -> HeldCall | Finished | None:
+        """Return what an earlier attempt has left of a call; None if it is to be made."""
+        entry = self.stash.take(key)
+        if entry is None or type(entry) is Finished:
+            return entry
+        call: HeldCall = replace(entry[0], key=key)
+        pickled = entry[1]
+        error = self._process.errors.pop(key, None) if call.process == os.getpid() else None
+        error = error or (pickled and opened(pickled))
+        if error:
+            call.error = error
+        if call.tried.is_witnessed or not error:  # it had fallen back, or only its error's text is left
+            call.has_last_try = not (error or self._is_once)
+        if not self._is_once and call.failed_at < self._files.read(f"doubted.{self._name}", -inf):
+            return None
+        told = self._caller.told
+        if (
+            call.tried.is_witnessed
+            or self._has_witness(call)
+            or self._is_once
+            or told not in (Hold.LAST, Hold.EXCUSED)
+        ):
+            return call
+        if self._excuses([call]) or (call.process == os.getpid() and self.has_proof):
+            return call
+        return None
+
+    # -- what they ask -----------------------------------------------------------------------------------
+
+    def is_released(self, call: HeldCall) -> bool:
+        """Whether a held call goes on: to its last try if it `has_last_try`, or else to the fallback."""
+        if call.failed_at < self._doubted_at:
+            call.tried, call.has_last_try = Tried(call.tried.number), True
+        elif call.tried.is_witnessed or call.tried.is_excused or self._has_witness(call):
+            call.tried.is_witnessed = True
+        elif call.process != os.getpid() and self._works_since(call.failed_at):
+            call.tried.is_witnessed, call.has_last_try = self._is_once, not self._is_once
+        else:
+            return False
+        return True
+
+    @property
+    def must_settle(self) -> bool:
+        """Whether the held calls wait for no further rows."""
+        if not self.evidence.is_check_due and not self.evidence.is_hopeless:
+            return False
+        if not self.has_proof:
+            return self.evidence.is_hopeless and self._may_end
+        return self.evidence.is_check_due and next(self._good_rows(), None) is not None
+
+    @property
+    def has_proof(self) -> bool:
+        """Whether some row has worked on this machine, or has a stored result."""
+        process = self._process
+        if not process.has_proof:
+            self._share_stored_rows()
+            process.has_proof = process.has_proof or self._files.read(f"good rows.{self._name}") is not None
+        return process.has_proof
+
+    def settle(
+        self, calls: Sequence[HeldCall], *, may_wait: Callable[[], bool] | None = None, may_scout: bool = True
+    ) -> None:
+        """No further row is called for these, so follow the table. Afterwards ask `is_released`.
+
+        Args:
+            may_wait: It is given if the rows have ended. It says whether the attempt could end without loss.
+            may_scout: The function can be called for rows that are spread over the task.
+        """
+        caller = self._caller
+        is_full = self.must_settle
+        if not is_full and (may_wait or caller.told is Hold.EXCUSED) and self._excuses(calls):
+            return
+        if not self.has_proof and self._may_end:
+            has_more_rows = may_scout and (is_full or not may_wait)
+            self._end(Hold.UNSCOUTED if has_more_rows else Hold.UNPROVEN, calls)
+        waits = may_wait and not is_full and caller.told not in (Hold.LAST, Hold.EXCUSED)
+        if waits and self._ends_for_free() and all(call.key for call in calls) and may_wait and may_wait():
+            self._end(Hold.WAITS, calls)
+        if next(self._good_rows(), None) is None:
+            self._give_up_blindly(calls)
+        else:
+            self._check_until_it_works(calls)
+
+    def tried_part(self, rows: RowSnapshot, tried: Tried) -> list[Any] | BaseException:
+        """Make one try for a part of a batch. Return its results, or its error."""
+        began_at = monotonic()
+        outcome = self._tried_here(rows, tried)
+        if not isinstance(outcome, BaseException):
+            self.succeeded(began_at, monotonic(), rows, "")
+        return outcome
+
+    def _tried_here(self, argument: RowSnapshot, tried: Tried) -> list[Any] | BaseException:
+        """Make one try, with its free waits. Return its results, or its error."""
+        while True:
+            self._caller.renew_limit()
+            try:
+                return self.try_once(argument.copy())
+            except Exception as error:
+                if not self._caller.may_repeat(error):
+                    raise
+                clear_frames(error)
+                wait_s = self._caller.free_wait_s(error, tried, may_guess=not self.evidence.are_guesses_over)
+                if not wait_s:
+                    return error
+            self._pause(wait_s)
+
+    def stash_call(self, call: HeldCall) -> bool:
+        """The attempt is about to end. Return whether the next one can go on from this call."""
+        errors = self._process.errors
+        errors[call.key] = call.error
+        if len(errors) > MOST_ERRORS:
+            del errors[next(iter(errors))]
+        self._process.is_awaited = True
+        stand_in = replace(call, error=TaskFailed(error_line(call.error)))
+        return self.stash.add(call.key, (stand_in, pickle_of_error(call.error)))
+
+    # -- witnesses ---------------------------------------------------------------------------------------
+
+    @property
+    def _is_once(self) -> bool:
+        return self._caller.tries.most <= 1 and self.cache is None
+
+    def _has_witness(self, call: HeldCall) -> bool:
+        worked_from = self.evidence.worked_from
+        if call.process != os.getpid():
+            worked_from = self._files.read(f"worked.{self._name}.{call.process}", -inf)
+        return worked_from >= call.failed_at and (not call.has_last_try or self._works_since(call.failed_at))
+
+    def _works_since(self, failed_at: float) -> bool:
+        return self.evidence.worked_until >= failed_at and not self.evidence.held_calls
+
+    def _excuses(self, calls: Sequence[HeldCall]) -> bool:
+        """Let calls go on without a witness, if the step's size or its end allows that."""
+        told = self._caller.told
+        if told is Hold.LAST and not self._is_once:
+            # Such a failure is rarely the row's, and a check is cheap beside a table without its last rows.
+            if any(call.tried.answer.refuses_account for call in calls) or self.evidence.outages:
+                return False
+            since_success_s = max(call.failed_at - call.worked_until for call in calls)
+            if not self.evidence.tolerates(sum(call.rows for call in calls), since_success_s):
+                return False
+        elif told is not Hold.EXCUSED:
+            return False
+        for call in calls:
+            call.tried.is_excused = True
+        return True
+
+    def _give_up_blindly(self, calls: Sequence[HeldCall]) -> None:
+        if self.evidence.held_rows > MOST_ROWS and all(
+            call.tried.answer.refuses_account for call in calls[-MOST_ROWS:]
+        ):
+            self._caller.fail_job(
+                f"{self.evidence.held_rows:,} rows have failed in succession", calls[-1].error
+            )
+        for call in calls:
+            call.tried.is_excused = True
+
+    def _share(self, good_rows: Sequence[tuple[str | None, RowSnapshot]]) -> None:
+        """Tell the other processes of a success, and of rows that they could check."""
+        process, name = self._process, f"good rows.{self._name}"
+        with self._caller.outside():
+            if process.is_awaited and self.evidence.has_worked:
+                process.is_awaited = False
+                self._files.write(f"worked.{self._name}.{os.getpid()}", self.evidence.worked_from)
+            if not good_rows:
+                return
+            process.has_proof, process.shared = True, process.shared + len(good_rows)
+            pickles = []
+            for path, argument in good_rows:
+                if argument.is_complete and not self._is_once:
+                    with suppress(BadValue, MemoryError):
+                        pickles.append(pickle_of_row((path, argument.copy())))
+            self._files.write(name, list(dict.fromkeys(pickles + self._files.read(name, [])))[:GOOD_ROWS])
+
+    def _share_stored_rows(self) -> None:
+        if self.cache is not None and self._process.shared < GOOD_ROWS and (rows := self.cache.stored_rows):
+            self._share([("", RowSnapshot([row] if self._takes_batches else row)) for row in rows])
+
+    def _good_rows(self) -> Iterator[tuple[str | None, RowSnapshot]]:
+        if self._is_once:
+            return
+        if (latest := self._process.latest) is not None and latest[1].is_complete:
+            yield latest
+        self._share_stored_rows()
+        for pickled in self._files.read(f"good rows.{self._name}", []):
+            path, row = opened(pickled)
+            yield path, RowSnapshot(row)
+
+    def _check(self) -> BaseException | None:
+        """Try good rows until one works. Return the last error if none does."""
+        error = None
+        for path, argument in list(self._good_rows())[:GOOD_ROWS]:
+            began_at = monotonic()
+            with _leaving_nothing(path):
+                outcome = self._tried_here(argument, Tried(0))
+            if not isinstance(outcome, BaseException):
+                self.evidence.checked(began_at, monotonic())
+                self._has_worked()
+                self._share([])
+                return None
+            error = outcome
+            self.evidence.are_guesses_over = True
+        return error
+
+    # -- ending the attempt ------------------------------------------------------------------------------
+
+    def _check_until_it_works(self, calls: Sequence[HeldCall]) -> None:
+        """An attempt that would lose its results waits here, for as long as it has taken to get them."""
+        can_stay = all(call.is_restored for call in calls)
+        worth_s = min(scaled(OUTAGE_S), monotonic() - self._began_at) if can_stay else 0.0
+        outages = 0
+        while (error := self._check()) is not None:
+            self._doubted_at = monotonic()
+            self._files.write(f"doubted.{self._name}", self._doubted_at)
+            failed = HeldCall(
+                Tried(0, answer=answer_in(error, unix_time())), error, position=calls[0].position
+            )
+            outages += 1
+            worth_s -= (pause_s := scaled(outage_pause_s(outages + 1)))
+            if worth_s < 0 or failed.tried.answer.refuses_account or self._keeps_results():
+                self._end_in_outage(failed)
+            self._pause(pause_s)
+
+    def _end_in_outage(self, call: HeldCall) -> NoReturn:
+        evidence = self.evidence
+        if evidence.has_worked and not self._process.is_stale:  # inline, it is not replaced
+            self._process.is_stale = True
+            evidence.doubt(1)
+            self._end(Hold.STALE, [call], outages=evidence.outages)
+        evidence.doubt(evidence.outages + 1)
+        hold = Hold.REFUSED if call.tried.answer.refuses_account else Hold.OUTAGE
+        self._end(hold, [call], outages=evidence.outages)
+
+    def _end(self, hold: Hold, calls: Sequence[HeldCall], outages: int = 0) -> NoReturn:
+        for call in () if outages else calls:
+            self.stash_call(call)
+        self._caller.end_held(
+            hold,
+            calls[-1],
+            function=self._index,
+            rows=sum(call.rows for call in calls),
+            outages=outages,
+            keeps_results=self._keeps_results(),
+            is_once=self._is_once,
+        )
+
+    @property
+    def _may_end(self) -> bool:
+        """Whether the attempt may end before any row has worked. That repeats the earlier functions."""
+        return self._caller.setup.may_hold and not (self._is_once and self._index)
+
+    def _keeps_results(self) -> bool:
+        return self._caller.can_resume() or not self._has_results
+
+    def _ends_for_free(self) -> bool:
+        """Whether the next attempt would repeat less than a check does."""
+        caller = self._caller
+        if not self._may_end or caller.has_slow_function_before(self._index):
+            return False
+        return caller.can_resume() or (len(caller.setup.calls) == 1 and not self._has_results)
+
+    def _pause(self, wait_s: float) -> None:
+        with self._caller.outside():
+            self._caller.pause(wait_s)
+
+
+@contextmanager
+def _leaving_nothing(path: str | None) -> Iterator[None]:
+    """Enclose a check of a row from this file."""
+    counts, cursor = dict(readable_counters()), task._input.cursor()
+    report, task._report_skipped = task._report_skipped, None
+    if path is not None:
+        task.input_path = path
+    try:
+        yield
+    finally:
+        task._report_skipped = report
+        task._input.return_to(cursor)
+        readable_counters().clear()
+        readable_counters().update(counts)
