@@ -428,7 +428,8 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         "mapreduce.tasks.caching.result_texts",  # with stand-ins for all classes and functions
         "mapreduce.tasks.division.replaying",
         "mapreduce.tasks.division.tape_files",
-        "mapreduce.tasks.calls.witnesses",
+        "mapreduce.tasks.calls.stage_files",
+        "mapreduce.tasks.calls.stash",
         "mapreduce.tasks.child.order_stream",
         "mapreduce.packing.user_code.pickles",
         "mapreduce.system.changes.locks",  # between a script and its helper; a peer has no helper

@@ -43,7 +43,7 @@ RETIRED = {
 # Each has one meaning, which belongs to these folders.
 ONLY_IN = {
     r"marks?": ("tasks/calls/", "tasks/division/"),
-    r"trials?|witness(es)?": ("tasks/calls/", "tasks/division/"),
+    r"trials?|witness(es)?": ("tasks/caching/", "tasks/calls/", "tasks/division/"),
     r"turns?(?! out|( \w+){1,4} into)": ("tasks/calls/",),
 }
 

@@ -27,10 +27,10 @@ class Halving:
     """The parts of one batch."""
 
     def __init__(self, cache: CachedCalls, holds: Holds) -> None:
-        self._cache = cache
-        self._holds = holds
+        self._cache = cache  # It stores the results of each part.
+        self._holds = holds  # It makes the tries, and decides about single rows.
         self._due: list[Lookup] = []  # These parts are still to be tried, from the back.
-        self._held: dict[HeldCall, Lookup] = {}
+        self._held: dict[HeldCall, Lookup] = {}  # These single rows wait for a witness.
         # Each settled part has its results or its failure here, by its first key.
         self._settled: dict[bytes, tuple[Lookup, dict[bytes, bytes] | GivenUp]] = {}
 

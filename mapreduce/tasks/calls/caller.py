@@ -385,6 +385,8 @@ class Caller:
             may_be_stale=known.may_be_stale and may_move and failures >= most and self._holds_objects,
         )
         decision = decide(failure)
+        if decision.pause_s != wait_s:
+            decision = decision._replace(pause_s=scaled(decision.pause_s))
         tried.failures = decision.tries
         if wait_s and decision.tries < most and self.is_first_with("refused"):
             _say(waiting_line(task.step, wait_s, answer, error_line(error)))

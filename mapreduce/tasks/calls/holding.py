@@ -33,7 +33,13 @@ _ENDED: Any = object()
 
 @dataclass(eq=False, slots=True)
 class _Waiting:
-    """A row or a batch as it came, the reader's cursor there, and its held call or else its results."""
+    """A call in the queue.
+
+    Attributes:
+        argument, cursor: They are its row or batch as it came, and the reader's state there.
+        call, results: It has the first while it is held, and then the second.
+        weight_bytes: It takes so much memory.
+    """
 
     argument: Any
     cursor: Any
@@ -48,12 +54,12 @@ class Holding:
     def __init__(
         self, transform: Callable[[Iterator[Any]], Iterator[Any]], fallback: Fallback, caller: Caller
     ) -> None:
-        self._transform = transform
-        self._fallback = fallback
-        self._holds = fallback.holds
-        self._caller = caller
+        self._transform = transform  # It raises `Held` through to here.
+        self._fallback = fallback  # It hands a released call back to its loop.
+        self._holds = fallback.holds  # It decides about the held calls.
+        self._caller = caller  # It is that of the attempt.
         self._latest: Any = None  # `transform` has got this argument last.
-        self._queue: deque[_Waiting] = deque()
+        self._queue: deque[_Waiting] = deque()  # These calls wait for those before them.
         self._held: list[_Waiting] = []  # These are in the queue, and have no results yet.
         self._room_bytes = 0  # The queue may still grow by so much.
         fallback.is_held_above = True

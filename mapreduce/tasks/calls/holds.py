@@ -120,7 +120,7 @@ class Held(BaseException):
 
     def __init__(self, call: HeldCall) -> None:
         super().__init__()
-        self.call = call
+        self.call = call  # It waits for a witness.
 
 
 @dataclass(slots=True)
@@ -128,6 +128,7 @@ class _Process:
     """What outlasts the attempts of a step.
 
     Attributes:
+        evidence: It has the successes, and the failures since.
         latest: It is the latest row that has succeeded here, behind its `task.input_path`.
         shared: So many good rows have been written for other processes.
         has_proof: Some row is known to have worked on this machine.
@@ -159,17 +160,17 @@ class Holds:
     """
 
     def __init__(self, call: Call, caller: Caller, has_worked: Callable[[], None]) -> None:
-        self._caller = caller
+        self._caller = caller  # It is that of the attempt.
         self._has_worked = has_worked  # It counts that for the step.
         self._index = caller.index_of(call)  # So many of the user's functions come before it in its step.
-        self._name = f"{caller.setup.mapper}.{self._index}"
-        self._takes_batches = call.method == "map_batches"
-        self._files = caller.files
+        self._name = f"{caller.setup.mapper}.{self._index}"  # The stage's files know it by this.
+        self._takes_batches = call.method == "map_batches"  # A call may have several rows.
+        self._files = caller.files  # They have good rows, and the times of successes and outages.
         known_as = f"{self._files.prefix}.{self._name}"
         if known_as not in _processes:
             _processes[known_as] = _Process()
             step_end.callback(_processes.pop, known_as)
-        self._process = _processes[known_as]
+        self._process = _processes[known_as]  # It outlasts the attempt.
         self.evidence = self._process.evidence
         self.try_once: Callable[[Any], list[Any]] = list
         self.cache: CachedCalls | None = None

@@ -34,7 +34,6 @@ from typing import NamedTuple
 from xxhash import xxh32_intdigest
 
 from mapreduce.fragments import gets_new_process
-from mapreduce.system.wait_scale import scaled
 
 __all__ = ["Decision", "Failure", "Then", "decide", "pause_s"]
 
@@ -135,4 +134,4 @@ def pause_s(failures: int, call: str) -> float:
         return 0.0
     doubled_s = min(LONGEST_PAUSE_S, FIRST_PAUSE_S * 2.0 ** min(failures - 2, 30))
     draw = xxh32_intdigest(f"{call}/{failures}".encode()) / 2**31 - 1
-    return scaled(doubled_s * (1 + JITTER * draw))
+    return doubled_s * (1 + JITTER * draw)

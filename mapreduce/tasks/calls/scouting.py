@@ -35,13 +35,13 @@ class Scout:
     def __init__(self, call: FailedCall, caller: Caller) -> None:
         self.report = call._replace(hold=Hold.UNPROVEN)
         self.number = 0
-        self._caller = caller
-        self._multiple = caller.multiple
+        self._caller = caller  # It is that of the attempt.
+        self._multiple = caller.multiple  # A call takes so many rows.
         self._start = self._due = call.row + call.rows  # It begins at the first, and tries the second next.
         self._next_number = 0  # The task's next row has this number.
         self._rows: list[Any] = []  # They make the latest call, unless that has been tried.
         self._cursor: Any = None  # The reader was there at the last of them.
-        self._transform: Callable[[Iterator[Any]], Iterator[Any]] = iter
+        self._transform: Callable[[Iterator[Any]], Iterator[Any]] = iter  # It makes the calls.
 
     def begin_at(self, number: int) -> None:
         """The next row has this number, as in a fragment, which lacks its task's first rows."""

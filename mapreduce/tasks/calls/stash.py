@@ -52,7 +52,7 @@ class Stash:
     """The entries of one function in one task."""
 
     def __init__(self, path: str) -> None:
-        self._path = path
+        self._path = path  # Each attempt appends its entries to this file.
         self._earlier: dict[Key, bytes] = {}  # Earlier attempts have left these.
         self._added: dict[Key, bytes] = {}  # These are not saved yet.
         with unheard(), suppress(OSError, EOFError, pickle.UnpicklingError), open(path, "rb") as file:

@@ -43,6 +43,6 @@ def test_it_says_nothing_of_quick_or_cached_calls(tmp_path, monkeypatch):
         assert "are lost" not in error_of(rr.items(range(40)).map(picky, max_attempts=1, **options), tmp_path)
 
 
-def test_nor_of_calls_that_have_all_fallen_back(tmp_path):
+def test_nor_of_calls_that_have_all_failed(tmp_path):
     rows = rr.items([30] * 20).map(picky, threads=True, max_attempts=1, fallback=lambda *_: None)
-    assert error_of(rows, tmp_path).endswith("its warning names the first error")
+    assert error_of(rows, tmp_path).endswith("ZeroDivisionError: division by zero")

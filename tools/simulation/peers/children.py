@@ -17,7 +17,7 @@ from typing import Any
 
 from mapreduce.context import TaskContext, task
 from mapreduce.tasks.attempts import order_running
-from mapreduce.tasks.calls import caller, inner_calls, witnesses
+from mapreduce.tasks.calls import caller, holds, inner_calls, witnesses
 from mapreduce.tasks.child import child_state
 from mapreduce.tasks.child import main as child
 from mapreduce.tasks.child.task_files import SharedRuns
@@ -314,6 +314,7 @@ class Children:
         interception.replace(divider, "monotonic", lambda: kernel.now)
         interception.replace(taped_run, "monotonic", lambda: kernel.now)
         interception.replace(caller, "monotonic", lambda: kernel.now)
+        interception.replace(holds, "monotonic", lambda: kernel.now)
         interception.replace(inner_calls, "monotonic", lambda: kernel.now)
         interception.replace(taping, "monotonic", lambda: kernel.now)
         interception.replace(witnesses, "monotonic", lambda: kernel.now)

@@ -122,12 +122,12 @@ def test_if_over_ten_rows_fall_back_and_none_works_the_last_output_stays(tmp_pat
     if rows == 10:
         fallen.write(tmp_path / "out", overwrite=True)
         return
-    with pytest.raises(rr.TaskFailed, match="no row has worked.*ZeroDivisionError"):
+    with pytest.raises(rr.TaskFailed, match="no row has worked.*TypeError"):
         fallen.write(tmp_path / "out", overwrite=True)
     assert rr.read(tmp_path / "out").collect() == ["1"]
 
 
-def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_needs_no_witness(busy, options):
+def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_a_stored_one_as_their_witness(busy, options):
     statuses = dict.fromkeys(range(50, 70), 404)
     service = answering(busy, statuses)
 
@@ -139,7 +139,7 @@ def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_needs_no_witness(
         return rows.collect(), len(busy.calls)
 
     assert run(nothing)[0] == without(statuses)
-    assert run(lambda _row, _error: None) == (without(statuses), 20)
+    assert run(lambda _row, _error: None) == (without(statuses), 21)
     statuses.clear()
     assert run(nothing) == (without([]), 20)
 

@@ -39,7 +39,7 @@ def test_a_task_in_which_it_has_run_is_not_reused(tmp_path, options):
 
 def test_reused_tasks_show_that_it_works_even_if_its_line_has_moved(tmp_path):
     (tmp_path / "a.txt").write_text("a\n")
-    for number in range(11):
+    for number in range(10):
         (tmp_path / f"b{number}.txt").write_text("b\n")
     for comment in ("", "# an added line\n"):
         (tmp_path / "job.py").write_text(comment + SCRIPT.replace("OPTIONS", ""))

@@ -135,7 +135,7 @@ def test_the_rows_behind_a_slow_call_are_bounded_in_number_and_bytes(
     service, monkeypatch, result_bytes, most_rows
 ):
     monkeypatch.setattr(window, "READ_AHEAD_TIMES", 5)
-    monkeypatch.setattr(window, "memory_limit_bytes", lambda: 300_000 / window.MEMORY_FRACTION)
+    monkeypatch.setattr(window, "waiting_room_bytes", lambda: 300_000)
 
     def call(number, _):
         if number in (0, 30):  # the room is given back
@@ -508,7 +508,9 @@ def test_a_record_that_cannot_be_read_reaches_no_call(service):
 
 def test_a_failed_attempt_waits_for_its_running_calls(service, monkeypatch):
     drop_calls, is_ending = Window._drop_calls, threading.Event()
-    monkeypatch.setattr(Window, "_drop_calls", lambda *given: (is_ending.set(), drop_calls(*given)))
+    monkeypatch.setattr(
+        Window, "_drop_calls", lambda *given, **more: (is_ending.set(), drop_calls(*given, **more))
+    )
     service.max_attempts = 1
     rows = service.threaded(lambda number, _: is_ending.wait() if number else 1 / 0, cache="c")
     with pytest.raises(rr.JobError):
