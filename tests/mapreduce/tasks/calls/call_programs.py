@@ -231,6 +231,7 @@ class Expected:
     calls: Counter = field(default_factory=Counter)  # by function and key
     unstored: set = field(default_factory=set)
     listed: int = 0
+    witnesses: int = 0  # so many rows may be passed again, since a row with a fallback is held
     fails: bool = False
 
 
@@ -363,6 +364,8 @@ class Program:
         faults = [""] if is_mended else faults_of(plan, first)
         calls = most if faults == ["dead"] else len(faults)
         found.calls.update({(number, key): calls for key, _ in rows})
+        if function.has_fallback and (faults[-1] or faults.count("error") >= most - 1):
+            found.witnesses += ROWS if plan[2] == "map_batches" else number + 1
         if faults[-1] or is_listed(plan, first):
             found.unstored.update((number, key) for key, _ in rows)
         if faults[-1] and function.has_fallback:

@@ -23,7 +23,7 @@ def check(program, folder, **options):
     try:
         rows, counters, listed = program.run(folder, **options)
     except rr.TaskFailed as error:
-        if "nothing works" in str(error) and (program.end == "take" or program.expected(folder).fails):
+        if "no row has worked" in str(error) and (program.end == "take" or program.expected(folder).fails):
             return
         raise
     expected, calls = program.expected(folder), program.calls(folder)
@@ -33,7 +33,8 @@ def check(program, folder, **options):
     assert not expected.fails
     has_cache = any("cache" in one.options for one in program.functions)
     if is_exact(program, folder):
-        assert calls == expected.calls
+        assert calls >= expected.calls
+        assert (calls - expected.calls).total() <= expected.witnesses
     else:
         assert calls >= expected.calls or program.is_fatal
     if is_exact(program, folder) or not has_cache:  # a stored result brings no counts

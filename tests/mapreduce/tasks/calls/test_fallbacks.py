@@ -122,7 +122,7 @@ def test_if_over_ten_rows_fall_back_and_none_works_the_last_output_stays(tmp_pat
     if rows == 10:
         fallen.write(tmp_path / "out", overwrite=True)
         return
-    with pytest.raises(rr.TaskFailed, match="no row has worked.*TypeError"):
+    with pytest.raises(rr.TaskFailed, match=r"no row has worked.*TypeError"):
         fallen.write(tmp_path / "out", overwrite=True)
     assert rr.read(tmp_path / "out").collect() == ["1"]
 
@@ -198,7 +198,7 @@ def test_one_side_of_a_join_does_not_show_that_the_other_works(busy):
 
 def test_each_row_of_a_batch_counts(options):
     rows = rr.items(range(11), per_task=11).map_batches(lambda _: 1 / 0, fallback=lambda *_: [], **options)
-    with pytest.raises(rr.TaskFailed, match="no row has worked.*ZeroDivisionError"):
+    with pytest.raises(rr.TaskFailed, match=r"no row has worked.*ZeroDivisionError"):
         rows.collect()
 
 
