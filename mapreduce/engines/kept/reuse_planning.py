@@ -65,6 +65,7 @@ from mapreduce.engines.kept.parts import Digests, Done, Note, Part, Record, Step
 from mapreduce.engines.kept.recipes import Recipes
 from mapreduce.engines.kept.step_planning import INPUT_LABEL, StepPlanner, is_vouched_for
 from mapreduce.engines.protocol.tallies import LISTING, TASKS, Tally, summed
+from mapreduce.fallback_counts import MOST_ROWS, has_worked
 from mapreduce.packing.specs.options import JobOptions
 from mapreduce.plan import UNKEPT, Split
 from mapreduce.planned import Keep, PlannedJob
@@ -212,7 +213,14 @@ class ReusePlan:
 
     def _parts(self, step: StepReuse, keys: Sequence[str]) -> dict[int, Part]:
         found = self._found(step, frozenset(keys).__contains__) if any(keys) else {}
-        return {task: found[key] for task, key in enumerate(keys) if key in found}
+        parts = {task: found[key] for task, key in enumerate(keys) if key in found}
+        if len(keys) - len(parts) > MOST_ROWS:
+            # Those may be just the rows that have fallen back. They do so again only where another works.
+            small = (
+                task for task, one in parts.items() if one.records <= MOST_ROWS and has_worked(one.tally)
+            )
+            parts.pop(next(small, -1), None)
+        return parts
 
     def _found(self, step: StepReuse, wanted: Callable[[str], bool]) -> dict[str, Part]:
         found = {}

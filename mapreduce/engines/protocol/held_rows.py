@@ -18,8 +18,8 @@ A machine is *down* from an outage, or from its eleventh unproven row, until it 
 rows all waiting tasks are set aside, except a few that are spread over the input.
 
 The job fails if all machines are down, and one has paused for two minutes or had its account refused three
-times. It also fails if the stage is idle, and all unproven rows have failed as the last. But they are EXCUSED
-if the step has at most ten rows, or at most ten have come to the function.
+times. It also fails if the stage is idle, and a sample of the unproven rows has failed as the last. But they
+are EXCUSED if the step has at most ten rows, or at most ten have come to the function.
 
 Why it is safe
 --------------
@@ -38,13 +38,16 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Set
 from dataclasses import dataclass, field
-from math import inf
+from math import ceil, inf
+from typing import TypeVar
 
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool
 from mapreduce.fallback_counts import MOST_ROWS, UNPROVEN_ROWS
 from mapreduce.fragments import OUTAGE_ATTEMPTS, FailedCall, Fragment, Hold
 
 __all__ = ["HeldRows"]
+
+T = TypeVar("T")
 
 SPREAD_TASKS = 12
 MOST_MACHINES = 3  # that unproven rows try
@@ -98,6 +101,11 @@ class _Down:
     reason: str = ""
     outages: int = 0
     refusals: int = 0
+
+
+def _spread(items: list[T]) -> list[T]:
+    """Return at most `SPREAD_TASKS` of them, evenly apart, and the last among them."""
+    return items[:: -ceil(max(1, len(items)) / SPREAD_TASKS)]
 
 
 class HeldRows:
@@ -193,6 +201,10 @@ class HeldRows:
         if not waiting:
             return self._restore_aside()
         are_few = self._are_few(able)
+        if not (are_few or self._working or any(rows.call.hold == Hold.WAITS for _, rows in waiting)):
+            waiting = _spread(
+                waiting
+            )  # an outage may have ended, but a mistake must not cost all calls again
         for task, rows in waiting:
             self._release(task, rows, Hold.EXCUSED if are_few else Hold.LAST)
         return True
@@ -204,8 +216,10 @@ class HeldRows:
             return ""
         # Where all workers are one machine to us, the rows may have missed the one that has worked.
         rounds = MOST_MACHINES if self._advances else min(len(able), MOST_MACHINES)
-        is_over = all(rows.call.hold != Hold.WAITS and len(rows.tried) >= rounds for _, rows in waiting)
-        return NOTHING_WORKS if is_over else ""
+        if any(rows.call.hold == Hold.WAITS for _, rows in waiting):
+            return ""
+        sample = waiting if self._working else _spread(waiting)
+        return NOTHING_WORKS if all(len(rows.tried) >= rounds for _, rows in sample) else ""
 
     # -- queries -------------------------------------------------------------------------------------------
 
@@ -346,7 +360,7 @@ class HeldRows:
             fresh = [
                 task for task in range(self._pool.count) if self._pool.waits(task) and task not in self._rows
             ]
-            spread = set(fresh[:: -(len(fresh) // SPREAD_TASKS + 1)])
+            spread = set(_spread(fresh))
             self._aside = [task for task in fresh if task not in spread]
             for task in self._aside:
                 self._pool.set_aside(task)

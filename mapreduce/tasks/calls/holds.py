@@ -23,7 +23,8 @@ no row has worked on this machine                the attempt ends, and `scouting
 the rows have ended, and other tasks have rows   the attempt ends, and waits for a witness in its process
 all rows of the step have ended, and a call has  up to ten rows of a process get their last try
 succeeded less than a minute before them
-no good row may or can be repeated               they fall back when the rows end, or fill the memory
+no good row may or can be repeated               they fall back when the rows end, or fill the memory. But
+                                                 the job fails if their process has had no success
 a check succeeds                                 that is their witness
 checks of up to three good rows fail             it is an *outage*: they have used no try, and the attempt
                                                  ends. One that would lose its results first waits here
@@ -178,6 +179,7 @@ class Holds:
         self._began_at = monotonic()  # The attempt has come to the function then.
         self._has_results = False  # Some call of this attempt has returned, or fallen back.
         self._doubted_at = -inf  # The failures before this time have proved to be an outage.
+        self._retried = 0  # So many stashed calls have come back although no row has worked.
         if caller.outages:
             self.evidence.doubt(caller.outages)
         task._at_end.callback(self._share_stored_rows)
@@ -245,7 +247,10 @@ class Holds:
             return call
         if self._excuses([call]) or (call.process == os.getpid() and self.has_proof):
             return call
-        return None
+        if self.has_proof:
+            return None
+        self._retried += 1  # an outage may have ended, but a mistake must not cost all calls again
+        return None if self._retried <= MOST_ROWS else call
 
     # -- what they ask -----------------------------------------------------------------------------------
 
@@ -255,8 +260,8 @@ class Holds:
             call.tried, call.has_last_try = Tried(call.tried.number), True
         elif call.tried.is_witnessed or call.tried.is_excused or self._has_witness(call):
             call.tried.is_witnessed = True
-        elif call.process != os.getpid() and self._works_since(call.failed_at):
-            call.tried.is_witnessed, call.has_last_try = self._is_once, not self._is_once
+        elif call.process != os.getpid() and self._works_since(call.failed_at) and not self._is_once:
+            call.has_last_try = True  # it begins anew, since its own process may be unfit
         else:
             return False
         return True
@@ -368,9 +373,14 @@ class Holds:
         return True
 
     def _give_up_blindly(self, calls: Sequence[HeldCall]) -> None:
-        if self.evidence.held_rows > MOST_ROWS and all(
-            call.tried.answer.refuses_account for call in calls[-MOST_ROWS:]
-        ):
+        """No row can be checked. Many failures may still show that the account or the process is at fault."""
+        is_long = self.evidence.held_rows > MOST_ROWS
+        unfit = [call for call in calls if call.worked_until == -inf and not self._has_witness(call)]
+        if unfit and self._is_once and self.has_proof and (is_long or self._caller.told is Hold.LAST):
+            self._caller.fail_job(
+                "no row has worked in a worker, and max_attempts=1 lets no other try", unfit[-1].error
+            )
+        if is_long and all(call.tried.answer.refuses_account for call in calls[-MOST_ROWS:]):
             self._caller.fail_job(
                 f"{self.evidence.held_rows:,} rows have failed in succession", calls[-1].error
             )

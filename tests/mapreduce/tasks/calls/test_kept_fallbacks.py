@@ -37,9 +37,9 @@ def test_a_task_in_which_it_has_run_is_not_reused(tmp_path, options):
     assert run() == {"b"}
 
 
-def test_reused_tasks_show_that_it_works_even_if_its_line_has_moved(tmp_path):
+def test_a_small_task_runs_again_as_the_witness_of_many_rows_that_have_fallen_back(tmp_path):
     (tmp_path / "a.txt").write_text("a\n")
-    for number in range(10):
+    for number in range(11):
         (tmp_path / f"b{number}.txt").write_text("b\n")
     for comment in ("", "# an added line\n"):
         (tmp_path / "job.py").write_text(comment + SCRIPT.replace("OPTIONS", ""))
@@ -47,4 +47,4 @@ def test_reused_tasks_show_that_it_works_even_if_its_line_has_moved(tmp_path):
             [sys.executable, "job.py"], cwd=tmp_path, capture_output=True, text=True, check=False
         )
         assert done.returncode == 0, done.stderr
-    assert "called a" not in done.stdout + done.stderr
+    assert "called a" in done.stdout + done.stderr
