@@ -1,5 +1,6 @@
 """The user's side of `troubled_service`. It imports little, since each new worker pays for that."""
 
+import gc
 import json
 import os
 import socket
@@ -30,6 +31,7 @@ def send(port, kind, keys):
 
 
 def raise_for(cause, form, wait_s):
+    gc.freeze()  # each pause collects cycles, which would take longer than the scaled pause itself
     text = f"{SAYS}: {cause}"
     if isinstance(form, str):
         raise {"connection": ConnectionError, "plain": ValueError}[form](text)

@@ -47,7 +47,7 @@ class Labelling:
     @classmethod
     def drawn(cls, seed, *, has_peers=False):
         chance = Random(seed)
-        count = chance.choice([8, 14, 30, 30, 60, 60, 130])
+        [count] = chance.choices([8, 14, 26, 40, 120], [2, 4, 6, 3, 1])
         method = chance.choice(["map", "map", "map", "flat_map", "map_batches"])
         overlap = chance.choice(["", "", "threads", "async"])
         options = {"threads": True} if overlap == "threads" else {}
@@ -62,7 +62,8 @@ class Labelling:
             if chance.random() < 0.6:
                 old = chance.choice([keys[: count // 2], keys[count // 2 :], keys[::2], keys[:-3], keys])
                 days = [Day(old, Trouble()), Day(keys, _trouble(chance, count - len(old), has_peers))]
-            days.append(Day(keys, Trouble()))
+            if len(days) == 1 or chance.random() < 0.4:
+                days.append(Day(keys, Trouble()))
         return cls(
             seed,
             chance.choice(["items", "one-row tasks", "one task", "file"]),
@@ -114,7 +115,7 @@ class Labelling:
 
 def _bad_rows(chance, count):
     length = chance.choice([1, 3, 9, 10, 11, 12, 25, count // 2, count // 2])
-    length = min(length, count // 2)
+    length = min(length, count // 2) if count < 100 else 60  # more than are tried in their order
     middle = (count - length) // 2
     layouts = {
         "none": [],

@@ -20,7 +20,7 @@ from tests.seeds import seeds
 
 FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
 QUICK_SEEDS = 12
-SEEDS_OF_SESSION = 20
+SEEDS_OF_SESSION = 25
 FEW_ROWS = 10
 SCALE_VARIABLE = "RINGREDUCE_WAIT_SCALE"
 
