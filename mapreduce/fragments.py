@@ -115,8 +115,9 @@ class FailedCall(NamedTuple):
         trial: It is a `Trial`.
         witness_row: A trial tries the task's rows from this one on, or has ended at this one.
         hold: It is a `Hold`. With any but `NONE` the call is held, and `tries` counts the outages instead.
-        rows: So many rows are held with it, or are left in its task behind a scout.
+        rows: So many rows have been read from it on, or are left in its task behind a scout.
         is_once: They must not be called again, so they stay with their stash.
+        is_in_groups: A record may hold many of them, so the records do not tell the step's size.
     """
 
     row: int
@@ -132,6 +133,7 @@ class FailedCall(NamedTuple):
     hold: int = Hold.NONE
     rows: int = 0
     is_once: bool = False
+    is_in_groups: bool = False
 
     @property
     def is_of_trial(self) -> bool:

@@ -129,6 +129,7 @@ class HeldRows:
         self._losses: Counter[int] = Counter()  # of a task's results
         self._records = 0  # Finished tasks have read so many.
         self._finished = 0
+        self._has_results = False  # The function has worked in one of them.
 
     def __bool__(self) -> bool:
         return bool(self._rows or self._down or self._aside)
@@ -187,6 +188,7 @@ class HeldRows:
         """Take a finished task, after the pool."""
         self._records += records
         self._finished += 1
+        self._has_results |= has_worked
         self._unspread = 0
         for rows in self._rows.pop(task, {}).values():
             self._pool.release(task, rows.fragment)
@@ -298,11 +300,14 @@ class HeldRows:
             return False
         held_rows = sum(rows.call.rows for rows in waiting)
         knows_all = self._finished >= self._pool.committed_count and not self._pool.suspended
+        knows_all &= not any(rows.call.is_in_groups for rows in waiting)
         if knows_all and self._records + held_rows + sum(rows.call.row for rows in waiting) <= MOST_ROWS:
             return True
         advances = self._advances.total()
-        return held_rows <= MOST_ROWS and all(
-            rows.call.hold != Hold.WAITS and rows.advances == advances for rows in waiting
+        return (
+            held_rows <= MOST_ROWS
+            and not self._has_results
+            and all(rows.call.hold != Hold.WAITS and rows.advances == advances for rows in waiting)
         )
 
     def _wanted(self, rows: _Rows, able: Set[str]) -> set[str]:

@@ -224,6 +224,7 @@ class CallFailure(Struct, frozen=True, array_like=True):
     hold: UInt = 0
     rows: UInt = 0
     is_once: bool = False
+    is_in_groups: bool = False
 
     @property
     def call(self) -> FailedCall:

@@ -547,6 +547,7 @@ class Caller:
         outages: int,
         keeps_results: bool,
         is_once: bool,
+        is_in_groups: bool,
     ) -> NoReturn:
         """End the attempt with a held call's error. The other arguments are for its `FailedCall`."""
         if not self.setup.may_hold:
@@ -560,6 +561,7 @@ class Caller:
             hold=hold,
             rows=rows,
             is_once=is_once,
+            is_in_groups=is_in_groups,
         )
         self.held_at = call.position
         if outages and hold is not Hold.STALE:

@@ -37,12 +37,14 @@ class _Waiting:
 
     Attributes:
         argument, cursor: They are its row or batch as it came, and the reader's state there.
+        rows: It has so many rows.
         call, results: It has the first while it is held, and then the second.
         weight_bytes: It takes so much memory.
     """
 
     argument: Any
     cursor: Any
+    rows: int
     call: HeldCall | None = None
     results: list[Any] | None = None
     weight_bytes: int = 0
@@ -59,6 +61,7 @@ class Holding:
         self._holds = fallback.holds  # It decides about the held calls.
         self._caller = caller  # It is that of the attempt.
         self._latest: Any = None  # `transform` has got this argument last.
+        self._rows_before = 0  # The attempt has given so many rows their results.
         self._queue: deque[_Waiting] = deque()  # These calls wait for those before them.
         self._held: list[_Waiting] = []  # These are in the queue, and have no results yet.
         self._room_bytes = 0  # The queue may still grow by so much.
@@ -84,6 +87,7 @@ class Holding:
     def _noted(self, arguments: Iterator[Any]) -> Iterator[Any]:
         for self._latest in arguments:
             yield self._latest
+            self._rows_before += self._holds.rows_in(self._latest)
 
     def _behind(self, call: HeldCall, arguments: Iterator[Any]) -> Iterator[Any]:
         """Yield the results from a held call on, until none is held."""
@@ -100,12 +104,15 @@ class Holding:
                 else:
                     is_at_end = has_ended and self._caller.has_read_all
                     calls = [one.call for one in self._held if one.call is not None]
+                    untaped = self._rows_before if self._caller.row is None else 0
+                    self._holds.rows_read = untaped + sum(one.rows for one in queue)
                     self._holds.settle(calls, may_wait=self._may_wait if is_at_end else None)
                 cursor = reader.cursor()
                 self._release()
                 while queue and queue[0].results is not None:
                     first = queue.popleft()
                     self._room_bytes += first.weight_bytes
+                    self._rows_before += first.rows
                     reader.return_to(first.cursor)
                     yield from released(first.results or ())
                 reader.return_to(cursor)
@@ -118,7 +125,7 @@ class Holding:
 
     def _new(self, argument: Any) -> _Waiting:
         # The function before may change the row, and give it again.
-        return _Waiting(held(argument), task._input.cursor(is_frozen=True))
+        return _Waiting(held(argument), task._input.cursor(is_frozen=True), self._holds.rows_in(argument))
 
     def _read(self, arguments: Iterator[Any]) -> bool:
         """Make the next call. Return whether the rows have ended instead."""

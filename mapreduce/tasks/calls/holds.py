@@ -158,6 +158,7 @@ class Holds:
         try_once: The function's loop sets it. It calls the function here, and returns a list or raises.
         cache: It is the function's, or None.
         stash: It has the function's calls of earlier attempts.
+        rows_read: The loop sets it before `settle`: it has read so many rows that no tape has.
     """
 
     def __init__(self, call: Call, caller: Caller, has_worked: Callable[[], None]) -> None:
@@ -176,6 +177,7 @@ class Holds:
         self.try_once: Callable[[Any], list[Any]] = list
         self.cache: CachedCalls | None = None
         self.stash = caller.stash_of(self._index)
+        self.rows_read = 0
         self._began_at = monotonic()  # The attempt has come to the function then.
         self._has_results = False  # Some call of this attempt has returned, or fallen back.
         self._doubted_at = -inf  # The failures before this time have proved to be an outage.
@@ -205,7 +207,7 @@ class Holds:
         most = self._caller.tries.most
         has_last_try = most > 1 and argument.is_complete and not tried.answer.refuses_row
         rows = argument.restored()
-        call = HeldCall(tried, error, len(rows) if self._takes_batches else 1, self._caller.position())
+        call = HeldCall(tried, error, self.rows_in(rows), self._caller.position())
         call.is_restored, call.has_last_try = argument.is_complete, has_last_try
         if argument.is_complete:
             call.key = key_of(number, rows)
@@ -253,6 +255,10 @@ class Holds:
         return None if self._retried <= MOST_ROWS else call
 
     # -- what they ask -----------------------------------------------------------------------------------
+
+    def rows_in(self, argument: Any) -> int:
+        """Count the rows of a call."""
+        return len(argument) if self._takes_batches else 1
 
     def is_released(self, call: HeldCall) -> bool:
         """Whether a held call goes on: to its last try if it `has_last_try`, or else to the fallback."""
@@ -466,20 +472,32 @@ class Holds:
     def _end(self, hold: Hold, calls: Sequence[HeldCall], outages: int = 0) -> NoReturn:
         for call in () if outages else calls:
             self.stash_call(call)
+        # Stored rows, and batches that are still to be halved, show the step's size too.
+        rows = max(sum(call.rows for call in calls), self.rows_read)
         self._caller.end_held(
             hold,
             calls[-1],
             function=self._index,
-            rows=sum(call.rows for call in calls),
+            rows=rows,
             outages=outages,
             keeps_results=self._keeps_results(),
             is_once=self._is_once,
+            is_in_groups=self._is_in_groups,
         )
 
     @property
     def _may_end(self) -> bool:
         """Whether the attempt may end before any row has worked. That repeats the earlier functions."""
         return self._caller.setup.may_hold and not (self._is_once and self._index)
+
+    @property
+    def _is_in_groups(self) -> bool:
+        """Whether one record of the task may give the function several rows."""
+        caller = self._caller
+        is_expanded = any(
+            one.method in ("flat_map", "map_batches") for one in caller.setup.calls[: self._index]
+        )
+        return is_expanded or (self._takes_batches and caller.multiple == 1)
 
     def _keeps_results(self) -> bool:
         return self._caller.can_resume() or not self._has_results

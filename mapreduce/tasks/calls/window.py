@@ -808,6 +808,9 @@ class Window:
         is_at_end = self._rows is None and self._read_error is None
         held = [call.held for call in self._held if call.held is not None]
         self._mark_idle(0.0)
+        untaped = self._next_number if self._caller.row is None else 0
+        ahead = sum(len(call.rows) for call in {*self._held, *self._waiting})
+        self._fallback.holds.rows_read = max(untaped, ahead)
         self._fallback.holds.settle(held, may_wait=self._stash_finished if is_at_end else None)
         self._release_held()
 

@@ -24,10 +24,7 @@ SEEDS_OF_SESSION = 25
 FEW_ROWS = 10
 SCALE_VARIABLE = "RINGREDUCE_WAIT_SCALE"
 
-pytestmark = [
-    pytest.mark.usefixtures("checkout_stays_here"),
-    pytest.mark.xfail(run=False, reason="rows still fall back without evidence, and pauses cannot be scaled"),
-]
+pytestmark = pytest.mark.usefixtures("checkout_stays_here")
 
 
 @dataclass
