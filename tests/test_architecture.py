@@ -423,7 +423,7 @@ def test_pickles_are_opened_in_child_processes_only() -> None:
         "mapreduce.packing.user_code.state.incomplete",
         "mapreduce.extensions.calls.call_mapper",  # an executor's user has asked for pickles
         "mapreduce.tasks.child.main",
-        "mapreduce.tasks.division.tape_values",  # tasks open the tapes of their own job
+        "mapreduce.tasks.calls.exact_pickles",  # tasks open the tapes of their own job
         "mapreduce.tasks.caching.result_pickles",  # and the results in its caches
         "mapreduce.tasks.caching.result_texts",  # with stand-ins for all classes and functions
         "mapreduce.tasks.division.replaying",

@@ -21,7 +21,7 @@ from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_na
 from mapreduce.planned import PlannedStep
 from mapreduce.records.values.class_lookup import find
 from mapreduce.tasks.caching.stored_names import module_today
-from mapreduce.tasks.division.tape_values import ExactPickler, _built, limited_recursion
+from mapreduce.tasks.calls.exact_pickles import ExactPickler, _built, limited_recursion
 
 __all__ = ["ResultPickles"]
 

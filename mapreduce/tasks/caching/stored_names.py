@@ -20,8 +20,8 @@ STORED_NAMES = {
     ("mapreduce.readers.rows", "MissingColumn"): "mapreduce.records.readers.rows",
     ("mapreduce.readers.rows", "Row"): "mapreduce.records.readers.rows",
     ("mapreduce.stored_by_name", "value_stored_by_name"): "mapreduce.engines.kept.versions.our_subclasses",
-    ("mapreduce.tasks.division.tape_values", "_built"): "mapreduce.tasks.division.tape_values",
-    ("mapreduce.tasks.division.tape_values", "_set_state"): "mapreduce.tasks.division.tape_values",
+    ("mapreduce.tasks.division.tape_values", "_built"): "mapreduce.tasks.calls.exact_pickles",
+    ("mapreduce.tasks.division.tape_values", "_set_state"): "mapreduce.tasks.calls.exact_pickles",
 }
 """It maps a stored module and a name to the module that defines the name today."""
 

@@ -27,6 +27,7 @@ from mapreduce.system.plain_text import plain
 from mapreduce.system.wait_scale import scaled
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
+from mapreduce.tasks.calls.call_costs import CHECK_EVERY_S
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.stage_files import StageFiles
@@ -34,7 +35,6 @@ from mapreduce.tasks.calls.statuses import answer_in, waiting_line
 from mapreduce.tasks.calls.tries import Tried, Tries
 from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.common.call_marks import AT, INSIDE, CallMark
-from mapreduce.tasks.division.pace import CHECK_EVERY_S
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 
 if TYPE_CHECKING:

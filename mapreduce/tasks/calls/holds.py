@@ -69,12 +69,12 @@ from mapreduce.instances import step_end
 from mapreduce.system.wait_scale import scaled
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.evidence import Evidence
+from mapreduce.tasks.calls.exact_pickles import opened, pickle_of_row
 from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.calls.stash import Finished, Key, key_of, pickle_of_error
 from mapreduce.tasks.calls.statuses import answer_in
 from mapreduce.tasks.calls.tries import Tried
-from mapreduce.tasks.division.tape_values import opened, pickle_of_row
 from mapreduce.tasks.ranges.guards import readable_counters
 
 if TYPE_CHECKING:

@@ -23,18 +23,24 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from mapreduce.context import task
 from mapreduce.instances import InstanceCall, step_end
 from mapreduce.tasks.attempts.error_lines import error_line
+from mapreduce.tasks.calls.call_costs import (
+    CHECK_EVERY_S,
+    COST_FRACTION,
+    LONG_CALL_S,
+    SLOW_ROW_S,
+    VALUE_COST_S,
+)
 from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
 from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.fallbacks import GivenUp
+from mapreduce.tasks.calls.function_origins import JOBS, interface_of, is_ours
 from mapreduce.tasks.calls.holds import Held, HeldCall
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
 from mapreduce.tasks.calls.stash import Finished, key_of
 from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.child.task_files import stay_one
-from mapreduce.tasks.division.pace import CHECK_EVERY_S, COST_FRACTION, LONG_CALL_S, SLOW_ROW_S, VALUE_COST_S
-from mapreduce.tasks.division.whole_reasons import JOBS, interface_of, is_ours
 from mapreduce.tasks.ranges.guards import readable_counters
 
 if TYPE_CHECKING:

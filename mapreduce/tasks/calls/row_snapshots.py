@@ -40,7 +40,7 @@ from typing import Any, NamedTuple
 
 from mapreduce.errors import BadValue
 from mapreduce.records.readers.rows import Row
-from mapreduce.tasks.division.tape_values import SCALARS, opened, pickle_of_row
+from mapreduce.tasks.calls.exact_pickles import SCALARS, opened, pickle_of_row
 
 __all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
 

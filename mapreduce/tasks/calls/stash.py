@@ -20,7 +20,7 @@ from xxhash import xxh3_128_digest
 
 from mapreduce.errors import BadValue, JobError
 from mapreduce.plan import UNKEPT
-from mapreduce.tasks.division.tape_values import ExactPickler, limited_recursion, opened, pickle_of_row
+from mapreduce.tasks.calls.exact_pickles import ExactPickler, limited_recursion, opened, pickle_of_row
 from mapreduce.tasks.noticing.hooks import unheard
 from mapreduce.tasks.ranges.guards import add_to_counter
 

@@ -30,10 +30,10 @@ from mapreduce.errors import BadValue
 from mapreduce.fragments import FailedCall, Trial
 from mapreduce.instances import instance_of
 from mapreduce.tasks.attempts.skipped_records import Skipped
+from mapreduce.tasks.calls.exact_pickles import opened, pickle_of_row
+from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW, CallMark
-from mapreduce.tasks.division.tape_values import opened, pickle_of_row
-from mapreduce.tasks.division.task_functions import Transform
 
 __all__ = ["RowTrial", "TrialOver", "Witnesses"]
 

@@ -35,9 +35,9 @@ from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.row_state import may_change_state
 from mapreduce.planned import PlannedStep
 from mapreduce.records.readers.binary import FunctionReader
+from mapreduce.tasks.calls.function_origins import DATASETS, JOBS, interface_of, is_ours
 from mapreduce.tasks.calls.row_snapshots import can_change
 from mapreduce.tasks.division.task_functions import calls_of
-from mapreduce.tasks.division.whole_reasons import DATASETS, JOBS, interface_of, is_ours
 
 __all__ = ["may_have_state", "may_hold_objects", "may_remember_rows"]
 

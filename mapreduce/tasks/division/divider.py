@@ -28,16 +28,17 @@ from mapreduce.errors import BadValue
 from mapreduce.fragments import RestRequest, TapeExtent
 from mapreduce.plan import Split
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.division.pace import COST_FRACTION, SLOW_ROW_S
+from mapreduce.tasks.calls.call_costs import COST_FRACTION, SLOW_ROW_S
+from mapreduce.tasks.calls.exact_pickles import pickle_of_row
+from mapreduce.tasks.calls.function_origins import DATASETS, interface_of
+from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.division.replaying import Replay
 from mapreduce.tasks.division.rest_requests import take_request
 from mapreduce.tasks.division.row_storing import RowStore
 from mapreduce.tasks.division.saving import SavePoint
 from mapreduce.tasks.division.tape_files import Summary
-from mapreduce.tasks.division.tape_values import pickle_of_row
 from mapreduce.tasks.division.taped_run import RunSetup, TapedAttempt, TapedRun, why_not_taped
-from mapreduce.tasks.division.task_functions import Transform
-from mapreduce.tasks.division.whole_reasons import DATASETS, Advised, interface_of, undeclared
+from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 
 __all__ = ["Divider", "Handling", "TapeFull"]
 

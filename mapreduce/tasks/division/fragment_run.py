@@ -16,14 +16,14 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from mapreduce.errors import BadValue, JobError
 from mapreduce.fragments import Fragment, TapeExtent
+from mapreduce.tasks.calls.call_costs import COST_FRACTION
+from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.division.divider import DIVISION_S
-from mapreduce.tasks.division.pace import COST_FRACTION
 from mapreduce.tasks.division.purity import Impure, Purity
 from mapreduce.tasks.division.rest_requests import take_request
 from mapreduce.tasks.division.saving import SavePoint
 from mapreduce.tasks.division.tape_files import StoredRow, Summary, TapeReader
 from mapreduce.tasks.division.taped_run import RunSetup, TapedAttempt, TapedRun, why_not_taped
-from mapreduce.tasks.division.task_functions import Transform
 from mapreduce.tasks.division.whole_reasons import undeclared
 
 if TYPE_CHECKING:

@@ -6,7 +6,7 @@ from typing import Final
 
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedStep
-from mapreduce.tasks.division.whole_reasons import DATASETS, MRJOB, STREAMING, interface_of
+from mapreduce.tasks.calls.function_origins import DATASETS, MRJOB, STREAMING, interface_of
 
 __all__ = ["REPARTITION", "more_map_tasks", "more_reduce_tasks"]
 

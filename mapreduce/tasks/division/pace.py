@@ -10,17 +10,15 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from mapreduce.tasks.calls.call_costs import (
+    CHECK_EVERY_S,
+    COST_FRACTION,
+    SLOW_ROW_S,
+    VALUE_COST_S,
+)
 from mapreduce.tasks.division.own_time import Stalls
 
-__all__ = ["CHECK_EVERY_S", "COST_FRACTION", "LONG_CALL_S", "SLOW_ROW_S", "VALUE_COST_S", "Pace"]
-
-# What taping a row or a result costs. It is not measured: one wait for a core would outweigh thousands.
-VALUE_COST_S = 2.5e-6
-# Taping may cost this fraction of the function's time, beyond its allowance.
-COST_FRACTION = 0.05
-SLOW_ROW_S = 2 * VALUE_COST_S / COST_FRACTION
-LONG_CALL_S = 0.001
-CHECK_EVERY_S = 0.05
+__all__ = ["COST_FRACTION", "VALUE_COST_S", "Pace"]
 
 
 class _Check(NamedTuple):

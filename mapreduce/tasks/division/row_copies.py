@@ -13,8 +13,8 @@ from time import thread_time
 from typing import Any
 
 from mapreduce.context import task
+from mapreduce.tasks.calls.exact_pickles import SCALARS
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, is_flat
-from mapreduce.tasks.division.tape_values import SCALARS
 
 __all__ = ["RowCopies"]
 

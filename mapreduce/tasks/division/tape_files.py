@@ -23,9 +23,10 @@ from mapreduce.plan import Split
 from mapreduce.records.shuffle.run_format import DamagedRun, UnknownRun
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.attempts.column_watch import SeenColumns
+from mapreduce.tasks.calls.exact_pickles import check_opens, opened
 from mapreduce.tasks.child.task_files import OutputFile, stay_one
 from mapreduce.tasks.division.input_stamps import Stamp
-from mapreduce.tasks.division.tape_values import check_opens, opened, pickle_of_rows
+from mapreduce.tasks.division.tape_values import pickle_of_rows
 
 __all__ = ["Entry", "StoredRow", "Summary", "TapeReader", "TapeWriter"]
 

@@ -15,13 +15,14 @@ from mapreduce.errors import BadValue
 from mapreduce.fragments import TapeExtent
 from mapreduce.tasks.attempts.user_results import checked_counters
 from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.common.call_marks import AT
 from mapreduce.tasks.division.call_counters import added_since
 from mapreduce.tasks.division.forcing import forcing
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
 from mapreduce.tasks.division.tape_files import Summary, TapeWriter
 from mapreduce.tasks.division.taping import Taping
-from mapreduce.tasks.division.task_functions import TaskFunction, Transform
+from mapreduce.tasks.division.task_functions import TaskFunction
 
 if TYPE_CHECKING:
     from mapreduce.tasks.division.purity import Purity

@@ -27,15 +27,17 @@ from mapreduce.context import task
 from mapreduce.errors import BadValue
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.tasks.attempts.skipped_records import Skipped
+from mapreduce.tasks.calls.call_costs import COST_FRACTION, LONG_CALL_S, VALUE_COST_S
 from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW
 from mapreduce.tasks.division.call_counters import CallCounters
 from mapreduce.tasks.division.own_time import STALL_S
-from mapreduce.tasks.division.pace import COST_FRACTION, LONG_CALL_S, VALUE_COST_S, Pace
+from mapreduce.tasks.division.pace import Pace
 from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.tape_files import TapeWriter
 from mapreduce.tasks.division.tape_values import ResultPickler, small_copy
-from mapreduce.tasks.division.task_functions import RowFunction, StoredResults, Transform
+from mapreduce.tasks.division.task_functions import RowFunction, StoredResults
 from mapreduce.tasks.ranges.guards import readable_counters
 
 __all__ = ["Judge", "Taping"]

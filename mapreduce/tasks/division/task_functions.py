@@ -9,7 +9,7 @@ Shell: looks at the code of a `setup`.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol
 
@@ -17,7 +17,9 @@ from mapreduce.concurrency import dataset_stages, limit_of_maps, limit_of_reduce
 from mapreduce.instances import InstanceCall
 from mapreduce.job import batch_kind, identity
 from mapreduce.planned import PlannedStep
-from mapreduce.tasks.division.whole_reasons import DATASETS, Advised, interface_of, is_ours, undeclared
+from mapreduce.tasks.calls.function_origins import DATASETS, interface_of, is_ours
+from mapreduce.tasks.calls.numbering import Transform
+from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
@@ -33,9 +35,6 @@ __all__ = [
     "function_of_reduces",
     "users_mapper",
 ]
-
-Transform = Callable[[Iterator[Any]], Iterator[Any]]
-"""Takes rows, and gives their results."""
 
 MANY_ROWS: Final = "their function takes many rows at once"
 _CACHING_VERBS: Final = ("map", "flat_map", "filter", "map_batches")

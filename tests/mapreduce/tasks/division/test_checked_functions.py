@@ -7,10 +7,10 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.records.inputs.split_planning import one_split
+from mapreduce.tasks.calls.function_origins import is_ours
 from mapreduce.tasks.division.call_counters import added_since
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from mapreduce.tasks.division.purity import HAS_STATE, Purity
-from mapreduce.tasks.division.whole_reasons import is_ours
 
 LINES = [str(number) for number in range(100)]
 

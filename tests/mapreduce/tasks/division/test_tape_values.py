@@ -10,7 +10,8 @@ import pytest
 
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.keeping import keep
-from mapreduce.tasks.division.tape_values import ResultPickler, opened, pickle_of_row
+from mapreduce.tasks.calls.exact_pickles import opened, pickle_of_row
+from mapreduce.tasks.division.tape_values import ResultPickler
 
 
 class Price(namedtuple("Price", "cents")):
