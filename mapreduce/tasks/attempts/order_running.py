@@ -168,6 +168,7 @@ def _blame(report: TaskError, attempt: Attempt, error: BaseException, max_attemp
             str(error) if type(error) is TaskFailed or attempt.caller.held_at is None else report.message
         )
         report.is_spent |= attempt._done.is_spent
+        report.is_spent |= any(one.holds.blames_process() for one in attempt.caller.fallbacks.values())
         return
     is_last = attempt.caller.tries.attempt >= max_attempts > 1
     if is_last and report.kind == "UserCode" and (call is None or call.tries < max_attempts):

@@ -69,6 +69,10 @@ class Evidence:
         self.succeeded(began_at, now)
         self.check_at = max(MOST_ROWS, min(check_at, MOST_BETWEEN_CHECKS))
 
+    def put_off_check(self) -> None:
+        """A check has shown nothing, so further rows are waited for."""
+        self.check_at = 2 * self.held_calls
+
     def held(self, rows: int) -> None:
         """A call with so many rows waits for a witness."""
         self.held_calls += 1

@@ -23,9 +23,12 @@ no row has worked on this machine                the attempt ends, and `scouting
 the rows have ended, and other tasks have rows   the attempt ends, and waits for a witness in its process
 all rows of the step have ended, and a call has  up to ten rows of a process get their last try
 succeeded less than a minute before them
-no good row may or can be repeated               they fall back when the rows end, or fill the memory. But
+no good row may be repeated                      they fall back when the rows end, or fill the memory. But
                                                  the job fails if their process has had no success
+none can be                                      likewise up to ten; more count as an outage
 a check succeeds                                 that is their witness
+checks fail otherwise than they, and rows        twice as many are held first: the function may only refuse
+follow                                           to do a row again
 checks of up to three good rows fail             it is an *outage*: they have used no try, and the attempt
                                                  ends. One that would lose its results first waits here
 ===============================================  ===========================================================
@@ -36,7 +39,8 @@ the `stash`, so they are not repeated for that.
 Why it is safe
 --------------
 1. *An outage, a stale login or an unfit machine gives no row to the fallback.* Its evidence is a failure, a
-   success and a failure, one after another. The first two happen in one process.
+   success and a failure, one after another. The first two happen in one process. Only an outage that
+   refuses rows by their status, and ends before a check, cannot be told from bad rows.
 2. *A row is blamed only in a process that works.* Its last try may run in another one. That one's latest call
    must have succeeded, or the row begins anew there.
 3. *A stored result is no witness*, and neither is a row that an earlier function has dropped. Only a call
@@ -290,6 +294,11 @@ class Holds:
             process.has_proof = process.has_proof or self._files.read(f"good rows.{self._name}") is not None
         return process.has_proof
 
+    def blames_process(self) -> bool:
+        """The attempt has ended. Where nothing works, one process is replaced before the job fails."""
+        is_hopeless = self.evidence.held_rows > MOST_ROWS and not (self._is_once or self.has_proof)
+        return is_hopeless and self._caller.is_first_with(f"unproven {self._name}")
+
     def settle(
         self, calls: Sequence[HeldCall], *, may_wait: Callable[[], bool] | None = None, may_scout: bool = True
     ) -> None:
@@ -312,7 +321,7 @@ class Holds:
         if next(self._good_rows(), None) is None:
             self._give_up_blindly(calls)
         else:
-            self._check_until_it_works(calls)
+            self._check_until_it_works(calls, may_read_on=is_full and not may_wait)
 
     def tried_part(self, rows: RowSnapshot, tried: Tried) -> list[Any] | BaseException:
         """Make one try for a part of a batch. Return its results, or its error."""
@@ -359,6 +368,10 @@ class Holds:
             worked_from = self._files.read(f"worked.{self._name}.{call.process}", -inf)
         return worked_from >= call.failed_at and (not call.has_last_try or self._works_since(call.failed_at))
 
+    def _has_worked_in_process_of(self, call: HeldCall) -> bool:
+        is_here = call.process == os.getpid() and self.evidence.has_worked
+        return is_here or call.worked_until > -inf or self._has_witness(call)
+
     def _works_since(self, failed_at: float) -> bool:
         return self.evidence.worked_until >= failed_at and not self.evidence.held_calls
 
@@ -381,11 +394,13 @@ class Holds:
     def _give_up_blindly(self, calls: Sequence[HeldCall]) -> None:
         """No row can be checked. Many failures may still show that the account or the process is at fault."""
         is_long = self.evidence.held_rows > MOST_ROWS
-        unfit = [call for call in calls if call.worked_until == -inf and not self._has_witness(call)]
+        unfit = [call for call in calls if not self._has_worked_in_process_of(call)]
         if unfit and self._is_once and self.has_proof and (is_long or self._caller.told is Hold.LAST):
             self._caller.fail_job(
                 "no row has worked in a worker, and max_attempts=1 lets no other try", unfit[-1].error
             )
+        if not self._is_once and self.has_proof and (is_long or self.evidence.outages):
+            self._end_in_outage(calls[-1])
         if is_long and all(call.tried.answer.refuses_account for call in calls[-MOST_ROWS:]):
             self._caller.fail_job(
                 f"{self.evidence.held_rows:,} rows have failed in succession", calls[-1].error
@@ -442,12 +457,15 @@ class Holds:
 
     # -- ending the attempt ------------------------------------------------------------------------------
 
-    def _check_until_it_works(self, calls: Sequence[HeldCall]) -> None:
+    def _check_until_it_works(self, calls: Sequence[HeldCall], *, may_read_on: bool) -> None:
         """An attempt that would lose its results waits here, for as long as it has taken to get them."""
         can_stay = all(call.is_restored for call in calls)
         worth_s = min(scaled(OUTAGE_S), monotonic() - self._began_at) if can_stay else 0.0
         outages = 0
         while (error := self._check()) is not None:
+            if may_read_on and not outages and _kind_of(error) != _kind_of(calls[-1].error):
+                self.evidence.put_off_check()
+                return
             self._doubted_at = monotonic()
             self._files.write(f"doubted.{self._name}", self._doubted_at)
             failed = HeldCall(
@@ -500,18 +518,25 @@ class Holds:
         return is_expanded or (self._takes_batches and caller.multiple == 1)
 
     def _keeps_results(self) -> bool:
-        return self._caller.can_resume() or not self._has_results
+        are_stored = self.cache is not None and len(self._caller.setup.calls) == 1
+        return self._caller.can_resume() or not self._has_results or are_stored
 
     def _ends_for_free(self) -> bool:
         """Whether the next attempt would repeat less than a check does."""
         caller = self._caller
         if not self._may_end or caller.has_slow_function_before(self._index):
             return False
-        return caller.can_resume() or (len(caller.setup.calls) == 1 and not self._has_results)
+        is_last = self._index + 1 == len(caller.setup.calls)
+        has_fed_others = not (self.cache is None or is_last or caller.row == 0)  # with stored results
+        return caller.can_resume() or not (self._has_results or has_fed_others)
 
     def _pause(self, wait_s: float) -> None:
         with self._caller.outside():
             self._caller.pause(wait_s)
+
+
+def _kind_of(error: BaseException) -> tuple[type, int]:
+    return type(error), answer_in(error, unix_time()).status
 
 
 @contextmanager

@@ -140,6 +140,9 @@ class Run:
         if self.calls_once:
             counts = Counter(key for call in self.calls for key in call.keys)
             assert max(counts.values()) == 1, "a row was called twice, despite max_attempts=1"
+        # Undeclared functions stand beside it. Such a task begins again until it is known to have no state.
+        if self.job.before and self.is_troubled and not self.job.has_cache:
+            return
         paid, steps = set(self.stored), defaultdict(list)
         for call in self.calls:
             if call.cause or paid.intersection(call.keys):
