@@ -29,16 +29,18 @@ FELL_BACK = "fell back"  # it begins the reason of such a row in the list of `ba
 
 _FALLEN = "ringreduce: fell back\t"
 _RESULTS = "ringreduce: has results\t"
+_UNPROVEN = "ringreduce: fell back unproven\t"
 
 
-def counter_names(step: str, mapper: int, number: int, place: str) -> tuple[str, str]:
-    """Return the counters of a function: of the rows that fell back, and of signs that others work.
+def counter_names(step: str, mapper: int, number: int, place: str) -> tuple[str, str, str]:
+    """Return a function's counters: of the rows that fell back, those before any success, and successes.
 
-    It has this number in one of a step's mappers. The second name lacks its place in the script, which may
+    It has this number in one of a step's mappers. The last name lacks its place in the script, which may
     have changed since a kept task has run.
     """
     function = f"{step:.70}\t{mapper}.{number}"
-    return f"{_FALLEN}{function}\t{place.encode(errors='replace').decode():.150}", _RESULTS + function
+    placed = f"{function}\t{place.encode(errors='replace').decode():.140}"
+    return _FALLEN + placed, _UNPROVEN + placed, _RESULTS + function
 
 
 def why_nothing_works(counters: Mapping[str, int], reused: Container[str] = ()) -> str:
@@ -49,7 +51,8 @@ def why_nothing_works(counters: Mapping[str, int], reused: Container[str] = ()) 
     """
     for function, rows in _fallen(counters):
         results = _RESULTS + "\t".join(function.split("\t")[:2])
-        if rows > MOST_ROWS and not counters.get(results) and results not in reused:
+        is_unproven = counters.get(_UNPROVEN + function, 0) > MOST_ROWS
+        if is_unproven and not counters.get(results) and results not in reused:
             return (
                 f"{_place(function)} has failed for all {rows:,} rows, so fallback= would hide that nothing "
                 "works; its warning names the first error"

@@ -69,7 +69,7 @@ class Fallback:
         self._call = call  # It has the user's function and fallback.
         self._caller = caller  # It is that of the attempt.
         # These counters count the rows that have fallen back, and say that the function works.
-        self._fallen, self._results = counter_names(
+        self._fallen, self._unproven, self._results = counter_names(
             task.step, caller.setup.mapper, caller.index_of(call), call.place
         )
         self.holds = Holds(call, caller, self._has_worked)
@@ -119,6 +119,8 @@ class Fallback:
         rows = len(argument) if call.method == "map_batches" else 1
         self.note_failure(given_up, "gives the row to its fallback")
         add_to_counter(self._fallen, rows)
+        if not self.holds.has_proof:
+            add_to_counter(self._unproven, rows)
         list_fallen(argument if call.method == "map_batches" else [argument], given_up.error)
         try:
             result = call.fallback(argument, given_up.error)

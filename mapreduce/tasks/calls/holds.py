@@ -45,7 +45,8 @@ Why it is safe
    must have succeeded, or the row begins anew there.
 3. *A stored result is no witness*, and neither is a row that an earlier function has dropped. Only a call
    that returns is.
-4. *A status only saves the last try.* It replaces no witness, and an outage makes it void.
+4. *A status only saves the last try.* It replaces no witness, and an outage makes it void. So does a
+   process that has had no success yet.
 5. *A check leaves nothing.* It passes the cache by, and its counts and results are dropped.
 6. *With one attempt and no cache, no row is called twice.* There are no checks, and an attempt ends only if
    the next one can take all its calls from the tape and the stash.
@@ -185,7 +186,8 @@ class Holds:
         self._began_at = monotonic()  # The attempt has come to the function then.
         self._has_results = False  # Some call of this attempt has returned, or fallen back.
         self._doubted_at = -inf  # The failures before this time have proved to be an outage.
-        self._retried = 0  # So many stashed calls have come back although no row has worked.
+        self._unproven = 0  # So many stashed calls have come back although no row has worked.
+        self._retry_at = 1  # The one with this number is made again.
         if caller.outages:
             self.evidence.doubt(caller.outages)
         task._at_end.callback(self._share_stored_rows)
@@ -209,7 +211,10 @@ class Holds:
     def failed(self, error: BaseException, tried: Tried, argument: RowSnapshot, number: int) -> HeldCall:
         """Describe a call that has just failed, whose first row has this number on the tape."""
         most = self._caller.tries.most
-        has_last_try = most > 1 and argument.is_complete and not tried.answer.refuses_row
+        is_after_outage = self.evidence.outages > 0 and not self._is_once
+        has_last_try = argument.is_complete and (
+            is_after_outage or (most > 1 and not tried.answer.refuses_row)
+        )
         rows = argument.restored()
         call = HeldCall(tried, error, self.rows_in(rows), self._caller.position())
         call.is_restored, call.has_last_try = argument.is_complete, has_last_try
@@ -255,8 +260,12 @@ class Holds:
             return call
         if self.has_proof:
             return None
-        self._retried += 1  # an outage may have ended, but a mistake must not cost all calls again
-        return None if self._retried <= MOST_ROWS else call
+        # An outage may have ended, but a mistake must not cost all calls again: retry ever fewer.
+        self._unproven += 1
+        if self._unproven < self._retry_at:
+            return call
+        self._retry_at += 1 + self._retry_at // 2
+        return None
 
     # -- what they ask -----------------------------------------------------------------------------------
 
@@ -268,8 +277,12 @@ class Holds:
         """Whether a held call goes on: to its last try if it `has_last_try`, or else to the fallback."""
         if call.failed_at < self._doubted_at:
             call.tried, call.has_last_try = Tried(call.tried.number), True
-        elif call.tried.is_witnessed or call.tried.is_excused or self._has_witness(call):
+        elif call.tried.is_witnessed or call.tried.is_excused:
             call.tried.is_witnessed = True
+        elif self._has_witness(call):
+            call.tried.is_witnessed = True
+            if call.worked_until == -inf and call.is_restored and self._caller.tries.most > 1:
+                call.has_last_try = True  # the job may have begun in an outage
         elif call.process != os.getpid() and self._works_since(call.failed_at) and not self._is_once:
             call.has_last_try = True  # it begins anew, since its own process may be unfit
         else:
@@ -316,7 +329,13 @@ class Holds:
             has_more_rows = may_scout and (is_full or not may_wait)
             self._end(Hold.UNSCOUTED if has_more_rows else Hold.UNPROVEN, calls)
         waits = may_wait and not is_full and caller.told not in (Hold.LAST, Hold.EXCUSED)
-        if waits and self._ends_for_free() and all(call.key for call in calls) and may_wait and may_wait():
+        if (
+            waits
+            and self._ends_for_free(calls)
+            and all(call.key for call in calls)
+            and may_wait
+            and may_wait()
+        ):
             self._end(Hold.WAITS, calls)
         if next(self._good_rows(), None) is None:
             self._give_up_blindly(calls)
@@ -521,13 +540,14 @@ class Holds:
         are_stored = self.cache is not None and len(self._caller.setup.calls) == 1
         return self._caller.can_resume() or not self._has_results or are_stored
 
-    def _ends_for_free(self) -> bool:
+    def _ends_for_free(self, calls: Sequence[HeldCall]) -> bool:
         """Whether the next attempt would repeat less than a check does."""
         caller = self._caller
         if not self._may_end or caller.has_slow_function_before(self._index):
             return False
         is_last = self._index + 1 == len(caller.setup.calls)
-        has_fed_others = not (self.cache is None or is_last or caller.row == 0)  # with stored results
+        are_first = not caller.row and self.rows_read <= sum(call.rows for call in calls)
+        has_fed_others = not (self.cache is None or is_last or are_first)  # with stored results
         return caller.can_resume() or not (self._has_results or has_fed_others)
 
     def _pause(self, wait_s: float) -> None:

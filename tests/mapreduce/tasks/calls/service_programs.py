@@ -87,6 +87,10 @@ class Labelling:
     def has_cache(self):
         return "cache" in self.options
 
+    @property
+    def halves(self):
+        return self.has_cache and "size" in self.options
+
     def dataset(self, day, port, folder):
         function = function_of(port, self.method, self.kind, self.call_s, self.slow_key)
         apply = getattr(self._keys(day.keys, folder), self.method)

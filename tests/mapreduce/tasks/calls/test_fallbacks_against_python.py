@@ -154,7 +154,9 @@ class Run:
             failed = {call.keys for call in calls if call.cause}
             is_needless = not all(one.cause or other.cause for one, other in pairwise(calls))
             assert not is_needless, f"finished calls were repeated: {repeats}"
-            assert len(repeats) <= needs_witness * (2 + len(failed) // FEW_ROWS), f"many witnesses: {repeats}"
+            halved = {keys[0] // self.job.options["size"] for keys in failed} if self.job.halves else ()
+            most = 2 + len(failed) // FEW_ROWS + len(halved)
+            assert len(repeats) <= needs_witness * most, f"many witnesses: {repeats}"
 
     def check_processes(self, slots):
         if self.job.layout in ("none", "scattered") and not self.is_troubled and not self.stored:
