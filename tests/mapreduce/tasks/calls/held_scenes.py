@@ -1,0 +1,156 @@
+"""A function with a fallback, whose job runs inline on a fake clock, in played worker processes."""
+
+import gzip
+import time
+from collections import Counter, defaultdict
+from itertools import count
+from types import SimpleNamespace
+from typing import NamedTuple
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.engines.protocol.held_rows import HeldRows
+from mapreduce.tasks.calls import holds
+from mapreduce.tasks.child import function_state
+from tests.mapreduce.tasks.calls.test_statuses import error_with
+
+MOST_CALLS = 2_000  # a job that hangs must end
+
+
+class Call(NamedTuple):
+    rows: tuple
+    process: int
+    has_worked: bool
+
+
+class Service:
+    """
+    Attributes:
+        calls: They are those of the latest job.
+        endings: Its attempts have ended so with held rows.
+        worker_of: It takes a task and the number of its earlier attempts, and names their worker.
+        process: It runs the attempt. Processes count from 1, in the order of their start.
+    """
+
+    def __init__(self, scene):
+        self.scene = scene
+        self.options = {}
+        self.worker_of = lambda _task, _earlier: "a"
+        self._begin_job()
+
+    def _begin_job(self):
+        self.calls, self.endings = [], []
+        self.process, self._worker = 0, None
+        self._attempts = Counter()
+        self._processes = defaultdict(count(1).__next__)  # by worker
+
+    def begin_attempt(self):
+        task = int(rr.task.task_id[-5:])
+        self._worker = self.worker_of(task, self._attempts[task])
+        self._attempts[task] += 1
+        self.process = self._processes[self._worker]
+
+    def end_attempt(self, call):
+        self.endings.append(call.hold)
+        if len(self.endings) > MOST_CALLS:
+            raise KeyboardInterrupt
+        if call.ends_process:
+            del self._processes[self._worker]
+
+    def file(self, rows):
+        """Return one task of numbers, which can go on at any row. Those of `rr.items` begin anew."""
+        path = self.scene.path.with_suffix(".gz")
+        path.write_bytes(gzip.compress("".join(f"{row}\n" for row in range(rows)).encode()))
+        return rr.read(path)
+
+    def call(self, rows, fails, status):
+        self.scene.now += 0.1
+        has_failed = any(map(fails, rows))
+        self.calls.append(Call(tuple(rows), self.process, not has_failed))
+        if len(self.calls) > MOST_CALLS:
+            pytest.fail("the calls do not end")
+        if has_failed:
+            raise error_with(status=status, args=(f"status {status} for {rows[0]}",))
+        return rows
+
+    def mapped(self, rows, fails, status=404, *, size=None, **options):
+        """Return a dataset of the numbers in these rows, with None for those that fall back."""
+        self._begin_job()
+        options = self.options | options | ({"ignore_edits": True} if "cache" in options else {})
+        if size is None:
+            options = {"fallback": lambda _row, _error: None} | options
+            return rows.map(lambda row: self.call([int(row)], fails, status)[0], **options)
+        options = {"size": size, "fallback": lambda some, _error: [None] * len(some)} | options
+        return rows.map_batches(lambda some: self.call(list(map(int, some)), fails, status), **options)
+
+    def fallen(self, *arguments, **options):
+        """Run `mapped`. Check that all other rows have their results, in order."""
+        results = self.mapped(*arguments, **options).collect()
+        assert all(result in (None, row) for row, result in enumerate(results))
+        return [row for row, result in enumerate(results) if result is None]
+
+    @property
+    def called(self):
+        return [call.rows[0] for call in self.calls]
+
+    @property
+    def checks(self):
+        """The places in `calls` at which a row that had worked was called again."""
+        worked, places = set(), []
+        for place, call in enumerate(self.calls):
+            places += [place] if worked.intersection(call.rows) else []
+            worked.update(call.rows if call.has_worked else ())
+        return places
+
+    @property
+    def successes(self):
+        """The number of those in the running process."""
+        return sum(call.has_worked and call.process == self.process for call in self.calls)
+
+    def down(self, start, stop=MOST_CALLS):
+        """Return a `fails` for all calls in this range."""
+        return lambda _row: start <= len(self.calls) < stop
+
+
+def items(rows, per_task=None):
+    return rr.items(range(rows), per_task=per_task or rows)
+
+
+@pytest.fixture
+def service(scene, tmp_path, monkeypatch):
+    made = Service(scene)
+    scene.request, scene.max_attempts = None, 3
+    memories = defaultdict(dict)
+    begin, ended = holds.Holds.__init__, HeldRows.ended
+
+    def begin_in_process(*arguments):
+        made.begin_attempt()
+        holds._processes = memories[made.process]
+        begin(*arguments)
+
+    def end_in_process(held, attempt, call, *arguments):
+        made.end_attempt(call)
+        return ended(held, attempt, call, *arguments)
+
+    monkeypatch.setattr(holds, "_processes", {})
+    monkeypatch.setattr(holds, "os", SimpleNamespace(getpid=lambda: made.process))
+    monkeypatch.setattr(holds.Holds, "__init__", begin_in_process)
+    monkeypatch.setattr(HeldRows, "ended", end_in_process)
+    monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: False)
+    with rr.session(inline=True, keep_in=tmp_path / "kept"):
+        yield made
+
+
+@pytest.fixture
+def threaded(service, monkeypatch):
+    """Its calls pass a window, one at a time. That has the real clock, so nothing pauses."""
+    service.options = {"threads": True, "concurrency": 1}
+    monkeypatch.setenv("RINGREDUCE_WAIT_SCALE", "0")
+    monkeypatch.setattr(holds, "monotonic", time.monotonic)
+    return service
+
+
+@pytest.fixture(params=["service", "threaded"], ids=["slot", "threads"])
+def either(request):
+    return request.getfixturevalue(request.param)
