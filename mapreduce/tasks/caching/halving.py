@@ -2,7 +2,8 @@
 
 A part with several rows has one try, and needs no witness: its failure only halves it again. A single row is
 held like any call (`mapreduce.tasks.calls.holds`). The parts that succeed are its witnesses, and are stored
-as they come. So an outage ends the halving after ten single rows.
+as they come. So an outage ends the halving after ten single rows. If no row has worked after 50, the last
+row of each remaining part is tried, since the bad rows may only come first.
 
 Shell: runs user code.
 """
@@ -38,7 +39,7 @@ class Halving:
         """Make all calls, and return the results of the missing rows in their order.
 
         Raises:
-            Held: no part has worked, so the whole batch waits for a witness.
+            Held: no row has worked on this machine, so the whole batch waits for a witness.
         """
         holds = self._holds
         self._due = self._cache.halves(batch.missing, failed.error)[::-1]
@@ -48,9 +49,9 @@ class Halving:
             elif failed.tried.is_excused:
                 for call in self._held:
                     call.tried.is_excused = True
-            elif holds.has_proof and (self._settled or failed.tried.is_witnessed or holds.must_settle):
+            elif holds.has_proof:
                 holds.settle(list(self._held))
-            else:
+            elif not self._scout(failed.error):
                 failed.has_last_try = False  # it is halved again instead
                 raise Held(holds.hold(failed))
             for call in list(filter(holds.is_released, self._held)):
@@ -75,6 +76,19 @@ class Halving:
                 self._settled[part.keys[0]] = part, GivenUp(call)
             else:
                 self._held[self._holds.hold(call)] = part
+
+    def _scout(self, error: BaseException) -> bool:
+        """Try the last row of each part that is due, until one works. Return whether one has."""
+        for part in self._due[:]:
+            self._due = [other for other in self._due if other is not part]
+            last = part
+            while halves := self._cache.halves(last.missing, error):
+                first, last = halves
+                self._due.append(first)
+            self._try(last, Tried(0))
+            if self._holds.has_proof:
+                return True
+        return False
 
     def _in_order(self, batch: Lookup) -> Iterator[Any]:
         for key in filter(self._settled.__contains__, batch.missing):

@@ -373,7 +373,7 @@ class Holds:
             del errors[next(iter(errors))]
         self._process.is_awaited = True
         stand_in = replace(call, error=TaskFailed(error_line(call.error)))
-        return self.stash.add(call.key, (stand_in, pickle_of_error(call.error)))
+        return self.stash.add(call.key, (stand_in, pickle_of_error(call.error)), call.tried)
 
     # -- witnesses ---------------------------------------------------------------------------------------
 

@@ -1,7 +1,8 @@
 """Seeks a row that works, where none has on this machine, in rows that are spread over the rest of a task.
 
-A *scout* is an attempt that passes only these rows, at ever longer strides, and the last. The functions
-behind the failing one get nothing. The `stash` or the cache keeps what each call gives, so none is wasted.
+A *scout* is an attempt that passes only these rows, at ever longer strides, and the last. Behind a row that
+makes no call, as when a filter drops it, it passes the very next one. The functions behind the failing one
+get nothing. The `stash` or the cache keeps what each call gives, so none is wasted.
 
 Shell: runs user code.
 """
@@ -18,6 +19,7 @@ from mapreduce.tasks.calls.witnesses import TrialOver
 
 if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
+    from mapreduce.tasks.calls.holds import Holds
 
 __all__ = ["Scout"]
 
@@ -59,9 +61,8 @@ class Scout:
                 self.number, self._rows = number, []
             self._rows.append(row)
             self._cursor = task._input.cursor(is_frozen=True)
-            if self.number >= self._due and len(self._rows) == self._multiple:
+            if self.number >= self._due and len(self._rows) == self._multiple and self._try():
                 self._due = self._next_number + int(STRIDE_FRACTION * (self.number - self._start))
-                self._try()
 
     def end(self) -> NoReturn:
         """The task has no further row."""
@@ -71,9 +72,18 @@ class Scout:
         self.report = self.report._replace(rows=max(self.report.rows, self._next_number - self.report.row))
         raise TrialOver(self.report.reason)
 
-    def _try(self) -> None:
+    def _try(self) -> bool:
+        """Pass the latest rows. Return whether the function was called."""
         rows, self._rows = self._rows, []
+        failures = self._failures()
         deque(self._transform(iter(rows)), maxlen=0)
-        if any(one.is_scouted and one.holds.has_proof for one in self._caller.fallbacks.values()):
+        if any(holds.has_proof for holds in self._scouted()):
             self.report = self.report._replace(hold=Hold.FOUND)
             raise TrialOver(self.report.reason)
+        return self._failures() > failures
+
+    def _failures(self) -> int:
+        return sum(holds.evidence.held_calls for holds in self._scouted())
+
+    def _scouted(self) -> Iterator[Holds]:
+        return (one.holds for one in self._caller.fallbacks.values() if one.is_scouted)

@@ -4,7 +4,8 @@ A tape has only the rows before the first unfinished one. A *stash* has later on
 have overlapped, and the errors of held rows.
 
 An entry belongs to a row's content and, on a tape, to its number. An attempt takes each entry at most once.
-So equal rows never share a result, and a row that has changed is called again.
+So equal rows never share a result, and a row that has changed is called again. Without a tape, equal rows
+have one key with an entry for each.
 
 Shell: reads and writes a file, and opens the pickles of its own job.
 """
@@ -53,8 +54,9 @@ class Stash:
 
     def __init__(self, path: str) -> None:
         self._path = path  # Each attempt appends its entries to this file.
-        self._earlier: dict[Key, bytes] = {}  # Earlier attempts have left these.
-        self._added: dict[Key, bytes] = {}  # These are not saved yet.
+        self._earlier: dict[Key, list[bytes]] = {}  # Earlier attempts have left these.
+        # These are not saved yet. Each is held with its call, so that the id stays that call's.
+        self._added: dict[Key, dict[int, tuple[object, bytes]]] = {}
         with unheard(), suppress(OSError, EOFError, pickle.UnpicklingError), open(path, "rb") as file:
             while True:
                 self._earlier |= pickle.load(file)
@@ -67,19 +69,27 @@ class Stash:
         if key is None or key not in self._earlier:
             return None
         add_to_counter(UNKEPT, 1)  # a named keep would not know what that call has read
-        return opened(self._earlier.pop(key))
+        entries = self._earlier[key]
+        if len(entries) == 1:
+            del self._earlier[key]
+        return opened(entries.pop())
 
-    def add(self, key: Key | None, entry: object) -> bool:
-        """Prepare an entry for `save`. Return whether that was possible."""
+    def add(self, key: Key | None, entry: object, call: object = None) -> bool:
+        """Prepare an entry for `save`, instead of any for the same `call`. Return whether it was possible."""
         if key is not None:
             with suppress(BadValue, MemoryError):
-                self._added[key] = pickle_of_row(entry)
+                pickled = pickle_of_row(entry)
+                self._added.setdefault(key, {})[id(call)] = call, pickled
                 return True
         return False
 
     def save(self) -> None:
         """The attempt ends without its output. Fragments of the task may append at the same time."""
-        added, self._added = self._added, {}
+        added = {
+            key: self._earlier.get(key, []) + [pickled for _, pickled in entries.values()]
+            for key, entries in self._added.items()
+        }
+        self._added = {}
         if added:
             with unheard(), suppress(OSError, MemoryError), open(self._path, "ab", buffering=0) as file:
                 file.write(pickle.dumps(added))

@@ -6,9 +6,9 @@ import pytest
 
 from mapreduce.plan import UNKEPT
 from mapreduce.tasks.calls import stash as stash_module
+from mapreduce.tasks.calls.exact_pickles import opened
 from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.calls.stash import Stash, key_of, pickle_of_error
-from mapreduce.tasks.division.tape_values import opened
 
 FIRST, SECOND = key_of(0, "a"), key_of(1, "b")
 
@@ -54,6 +54,18 @@ def test_attempts_add_to_each_other_and_the_latest_outcome_of_a_call_holds(path)
     leave(path, {FIRST: "worked"})
     stash = Stash(str(path))
     assert (stash.take(FIRST), stash.take(SECOND)) == ("worked", "kept")
+
+
+def test_equal_rows_have_an_entry_each_and_those_that_an_attempt_has_not_taken_stay(path):
+    stash, calls = Stash(str(path)), [object(), object(), object()]
+    for entry, call in zip("xabc", [calls[0], *calls], strict=True):
+        stash.add(FIRST, entry, call)
+    stash.save()
+    stash = Stash(str(path))
+    stash.add(FIRST, stash.take(FIRST))
+    stash.save()
+    stash = Stash(str(path))
+    assert sorted(iter(lambda: stash.take(FIRST), None)) == ["a", "b", "c"]
 
 
 def test_a_save_that_was_cut_short_loses_only_itself(path):
