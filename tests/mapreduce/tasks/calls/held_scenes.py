@@ -1,6 +1,7 @@
 """A function with a fallback, whose job runs inline on a fake clock, in played worker processes."""
 
 import gzip
+import sys
 import time
 from collections import Counter, defaultdict
 from itertools import count
@@ -10,12 +11,17 @@ from typing import NamedTuple
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.protocol.held_rows import HeldRows
+from mapreduce.engines.local.stage import LocalStage
 from mapreduce.tasks.calls import holds
 from mapreduce.tasks.child import function_state
-from tests.mapreduce.tasks.calls.test_statuses import error_with
 
 MOST_CALLS = 2_000  # a job that hangs must end
+
+
+class Refused(ConnectionError):
+    def __init__(self, status, row):
+        super().__init__(f"status {status} for {row}")
+        self.status = status
 
 
 class Call(NamedTuple):
@@ -51,11 +57,11 @@ class Service:
         self._attempts[task] += 1
         self.process = self._processes[self._worker]
 
-    def end_attempt(self, call):
-        self.endings.append(call.hold)
+    def end_attempt(self, report):
+        self.endings.append(report.call.hold)
         if len(self.endings) > MOST_CALLS:
             raise KeyboardInterrupt
-        if call.ends_process:
+        if report.is_spent:
             del self._processes[self._worker]
 
     def file(self, rows):
@@ -64,25 +70,26 @@ class Service:
         path.write_bytes(gzip.compress("".join(f"{row}\n" for row in range(rows)).encode()))
         return rr.read(path)
 
-    def call(self, rows, fails, status):
+    def call(self, rows):
         self.scene.now += 0.1
-        has_failed = any(map(fails, rows))
+        has_failed = any(map(self._fails, rows))
         self.calls.append(Call(tuple(rows), self.process, not has_failed))
         if len(self.calls) > MOST_CALLS:
             pytest.fail("the calls do not end")
         if has_failed:
-            raise error_with(status=status, args=(f"status {status} for {rows[0]}",))
+            raise Refused(self._status, rows[0])
         return rows
 
     def mapped(self, rows, fails, status=404, *, size=None, **options):
         """Return a dataset of the numbers in these rows, with None for those that fall back."""
         self._begin_job()
-        options = self.options | options | ({"ignore_edits": True} if "cache" in options else {})
+        self._fails, self._status = fails, status
+        options = self.options | options
         if size is None:
             options = {"fallback": lambda _row, _error: None} | options
-            return rows.map(lambda row: self.call([int(row)], fails, status)[0], **options)
+            return rows.map(lambda row: _call([row])[0], **options)
         options = {"size": size, "fallback": lambda some, _error: [None] * len(some)} | options
-        return rows.map_batches(lambda some: self.call(list(map(int, some)), fails, status), **options)
+        return rows.map_batches(_call, **options)
 
     def fallen(self, *arguments, **options):
         """Run `mapped`. Check that all other rows have their results, in order."""
@@ -113,6 +120,11 @@ class Service:
         return lambda _row: start <= len(self.calls) < stop
 
 
+def _call(rows):
+    """Find the service where a cache's version does not, since its log changes."""
+    return sys.modules[__name__].running.call(list(map(int, rows)))
+
+
 def items(rows, per_task=None):
     return rr.items(range(rows), per_task=per_task or rows)
 
@@ -122,21 +134,22 @@ def service(scene, tmp_path, monkeypatch):
     made = Service(scene)
     scene.request, scene.max_attempts = None, 3
     memories = defaultdict(dict)
-    begin, ended = holds.Holds.__init__, HeldRows.ended
+    begin, ended = holds.Holds.__init__, LocalStage.rows_held
 
     def begin_in_process(*arguments):
         made.begin_attempt()
         holds._processes = memories[made.process]
         begin(*arguments)
 
-    def end_in_process(held, attempt, call, *arguments):
-        made.end_attempt(call)
-        return ended(held, attempt, call, *arguments)
+    def end_in_process(stage, report, *arguments):
+        made.end_attempt(report)
+        return ended(stage, report, *arguments)
 
+    monkeypatch.setattr(sys.modules[__name__], "running", made, raising=False)
     monkeypatch.setattr(holds, "_processes", {})
     monkeypatch.setattr(holds, "os", SimpleNamespace(getpid=lambda: made.process))
     monkeypatch.setattr(holds.Holds, "__init__", begin_in_process)
-    monkeypatch.setattr(HeldRows, "ended", end_in_process)
+    monkeypatch.setattr(LocalStage, "rows_held", end_in_process)
     monkeypatch.setattr(function_state, "may_hold_objects", lambda *_: False)
     with rr.session(inline=True, keep_in=tmp_path / "kept"):
         yield made
@@ -146,7 +159,7 @@ def service(scene, tmp_path, monkeypatch):
 def threaded(service, monkeypatch):
     """Its calls pass a window, one at a time. That has the real clock, so nothing pauses."""
     service.options = {"threads": True, "concurrency": 1}
-    monkeypatch.setenv("RINGREDUCE_WAIT_SCALE", "0")
+    monkeypatch.setenv("RINGREDUCE_WAIT_SCALE", "1e-6")
     monkeypatch.setattr(holds, "monotonic", time.monotonic)
     return service
 

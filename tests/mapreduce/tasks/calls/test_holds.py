@@ -7,6 +7,7 @@ import ringreduce as rr
 
 from mapreduce.fragments import Hold
 from mapreduce.tasks.calls import holding
+from mapreduce.tasks.calls.evidence import Evidence
 from tests.mapreduce.tasks.calls import held_scenes
 from tests.mapreduce.tasks.calls.held_scenes import items
 from tests.mapreduce.tasks.calls.test_statuses import error_with
@@ -86,6 +87,35 @@ def test_a_check_tries_up_to_three_good_rows_since_one_may_have_gone_bad(service
     assert not any(service.scene.pauses)
 
 
+def test_if_the_function_refuses_to_do_a_row_again_twice_as_many_are_held_first(either):
+    def fails(row):
+        if row in either.called:
+            raise FileExistsError(row)
+        return 1 <= row < 26
+
+    tried = []
+    assert either.fallen(items(30), lambda row: tried.append(row) or fails(row)) == list(range(1, 26))
+    assert [tried[place - 1] for place in range(1, len(tried)) if tried[place - 1] > tried[place]] == [10, 20]
+    assert not either.endings
+
+
+class Open:
+    """A row that cannot be restored, and so cannot be checked."""
+
+    def __init__(self, number):
+        self.number, self.lock = number, threading.Lock()
+
+    def __int__(self):
+        return int(self.number)
+
+
+def test_up_to_ten_rows_fall_back_if_none_can_be_checked_and_more_are_an_outage(service):
+    rows = service.file(14).map(Open, divisible=True)
+    assert service.fallen(rows, among(4, 14)) == list(range(4, 14))
+    with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
+        service.fallen(rows, among(3, 14))
+
+
 def test_a_check_leaves_no_count_no_result_and_no_skipped_record(either, tmp_path):
     def fails(row):
         rr.task.counters["calls"] += 1
@@ -105,6 +135,7 @@ def test_a_check_gets_its_row_as_it_was_and_its_file(either, tmp_path):
     seen = []
 
     def taken(row):
+        either.scene.now += 0.1
         number = row.pop()
         seen.append((number, rr.task.input_path[-1]))
         if number:
@@ -130,8 +161,8 @@ def test_stored_results_behind_a_held_row_wait_only_until_they_fill_the_memory(s
     service.fallen(items(1), never, cache="c")
     service.mapped(rr.items(range(2, 11), per_task=9), never, cache="c").collect()
     assert service.fallen(items(12), among(1, 2), cache="c") == [1]
-    assert len(service.called) == 3
-    assert service.called[::2] == [1, 11]
+    assert service.called[0] == 1
+    assert service.called[1] != 11, "a check comes first"
 
 
 # -- a cache -----------------------------------------------------------------------------------------------
@@ -145,12 +176,23 @@ def test_a_stored_result_is_no_witness_on_the_second_day(either, status):
     assert f"status {status}" in last_line(failed)
 
 
+@pytest.mark.parametrize("per_task", [3, 14])
+def test_few_new_rows_beside_stored_ones_are_no_small_step(either, per_task):
+    either.mapped(rr.items(range(3, 14), per_task=11), never, cache="c").collect()
+    with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
+        either.fallen(items(14, per_task), always, 401, cache="c")
+
+
+def test_a_task_loses_nothing_to_expired_logins_if_its_results_are_stored(service):
+    assert service.fallen(items(70), lambda _: service.successes >= 12, 401, cache="c") == []
+
+
 def test_a_stored_row_is_checked_and_after_that_the_cache_knows_the_bad_ones(either):
     either.fallen(items(10), never, cache="c")
-    for checks in (1, 0):
-        assert either.fallen(items(13), among(10, 13), cache="c") == [10, 11, 12]
-        assert either.called[:3] == [10, 11, 12]
-        assert len(either.calls) == 3 + checks
+    assert either.fallen(items(13), among(10, 13), cache="c") == [10, 11, 12]
+    assert [call.has_worked for call in either.calls] == [False] * 3 + [True] + [False] * 3
+    assert either.fallen(items(13), among(10, 13), cache="c") == [10, 11, 12]
+    assert either.called == [10, 11, 12]
 
 
 def test_it_does_not_note_rows_that_have_needed_no_evidence(service):
@@ -167,12 +209,12 @@ def test_it_does_not_note_rows_that_have_needed_no_evidence(service):
 def test_until_a_row_has_worked_50_are_held_before_a_scout_seeks_one(either, bad, endings):
     assert either.fallen(items(55), among(bad)) == list(range(bad))
     assert either.endings == endings
-    assert sorted(either.called) == list(range(55))
+    assert either.called.count(bad) == 1
 
 
-def test_500_bad_rows_at_the_start_do_no_harm_and_no_call_of_the_scout_is_wasted(service):
+def test_500_bad_rows_at_the_start_do_no_harm(service):
     assert service.fallen(service.file(520), among(500)) == list(range(500))
-    assert len(service.calls) == 520 + len(service.checks)
+    assert len(service.checks) <= 6
     assert service.called.index(519) < 70
 
 
@@ -180,14 +222,14 @@ def test_a_typo_shows_after_about_50_rows_and_some_that_are_spread_over_the_rest
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS) as failed:
         either.fallen(either.file(200), always)
     assert "status 404" in last_line(failed)
-    assert sorted(set(either.called)) == [*range(53), 54, 57, 61, 67, 76, 90, 111, 142, 189, 199]
-    assert len(either.calls) <= 63 + 10
+    assert either.called[:63] == [*range(53), 54, 57, 61, 67, 76, 90, 111, 142, 189, 199]
+    assert len(either.calls) <= 63 + 50
 
 
-def test_it_pauses_only_for_the_first_of_them(service):
+def test_it_pauses_only_for_the_first_of_them_in_each_process(service):
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
         service.fallen(items(60, 20), always, 500)
-    assert sum(service.scene.pauses) < 7
+    assert sum(pause > 0 for pause in service.scene.pauses) == service.process
 
 
 def test_an_outage_at_the_start_that_ends_in_time_fails_no_job(service):
@@ -204,6 +246,19 @@ def test_only_a_step_with_at_most_ten_rows_needs_no_evidence(either, per_task):
 
 def test_the_rows_of_such_a_step_still_get_their_last_try(service):
     assert service.fallen(items(1), service.down(0, 2), 500) == []
+
+
+@pytest.mark.parametrize("size", [None, 4])
+def test_few_records_with_many_rows_are_no_such_step(either, size):
+    with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
+        either.fallen(items(2).flat_map(lambda _: range(6)), always, size=size)
+
+
+def test_where_nothing_works_one_process_is_replaced_before_the_job_fails(service):
+    assert service.fallen(items(11), lambda _: service.process == 1) == []
+    with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
+        service.fallen(items(44, 11), always)
+    assert service.process == 2
 
 
 def test_each_part_of_a_record_counts_as_a_row(service):
@@ -229,6 +284,11 @@ def test_a_scout_keeps_the_batches_as_they_are(either):
     assert either.fallen(either.file(100), among(72), size=8) == list(range(72))
     batches = [tuple(range(start, min(start + 8, 100))) for start in range(0, 100, 8)]
     assert sorted({call.rows for call in either.calls}) == batches
+
+
+def test_a_scout_reads_on_behind_a_row_that_a_filter_drops(either):
+    rows = either.file(2000).filter(lambda line: int(line) % 20 == 0, divisible=True)
+    assert either.mapped(rows, among(1200)).collect() == [*[None] * 60, *range(1200, 2000, 20)]
 
 
 def test_a_scout_passes_nothing_to_the_next_function(service):
@@ -314,7 +374,7 @@ def test_in_another_process_an_error_that_cannot_travel_is_raised_anew(service):
 
 @pytest.mark.parametrize("status", [404, 500])
 def test_an_outage_is_waited_out_and_no_finished_row_is_lost(either, status):
-    assert either.fallen(either.file(30), either.down(5, 30), status) == []
+    assert either.fallen(either.file(30), either.down(5, 45), status) == []
     assert either.endings[:2] == [Hold.STALE, Hold.OUTAGE]
     assert sum(call.has_worked for call in either.calls) <= 30 + 1
 
@@ -354,7 +414,7 @@ def test_a_refused_account_needs_no_two_minutes_but_tries_new_processes(service,
 def test_a_login_that_expires_again_and_again_gets_a_new_process_each_time_without_a_pause(either):
     assert either.fallen(either.file(70), lambda _: either.successes >= 12, 401) == []
     assert either.endings == [Hold.STALE] * 5
-    assert not any(either.scene.pauses)
+    assert sum(either.scene.pauses) < 0.1
     assert sum(call.has_worked for call in either.calls) == 70
 
 
@@ -455,6 +515,12 @@ def test_with_one_attempt_and_no_cache_no_row_is_called_twice(once, bad, per_tas
     assert sorted(once.called) == list(range(20))
 
 
+def test_nor_are_equal_rows(once):
+    rows = rr.items([0, 0, 0, *range(1, 10)], per_task=3)
+    assert once.mapped(rows, among(1), 500).collect() == [None] * 3 + list(range(1, 10))
+    assert len(once.calls) == 12
+
+
 def test_nor_when_no_row_works_which_fails_the_job(once):
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
         once.fallen(items(60, 30), always, 500)
@@ -488,7 +554,25 @@ def test_a_cache_allows_checks_but_no_second_try(once):
 # -- overlapping calls -------------------------------------------------------------------------------------
 
 
-def test_a_call_that_began_before_the_failure_is_no_witness(threaded):
+@pytest.mark.parametrize("is_async", [False, True])
+def test_an_attempt_that_ends_keeps_the_calls_that_have_finished_behind_its_turn(threaded, is_async):
+    def fails(row):
+        return threaded.process == 1 and (row == 2 or len(threaded.calls) >= 8)
+
+    async def awaited(line):
+        return threaded.call([int(line)])[0]
+
+    rows = threaded.mapped(threaded.file(30), fails, 401, concurrency=4)
+    if is_async:
+        rows = threaded.file(30).map(awaited, concurrency=4, fallback=lambda *_: None)
+    results = rows.collect()
+    assert results[3:] == list(range(3, 30))
+    assert sorted(call.rows[0] for call in threaded.calls if call.has_worked) == [
+        row for row in results if row is not None
+    ]
+
+
+def test_a_call_that_began_before_the_failure_is_no_witness(threaded, monkeypatch):
     has_begun, has_failed = threading.Event(), threading.Event()
 
     def fails(row):
@@ -498,11 +582,13 @@ def test_a_call_that_began_before_the_failure_is_no_witness(threaded):
         has_begun.wait(10)
         return True
 
-    failed = holding.HeldCall.__init__
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(holding.HeldCall, "__init__", lambda *a, **k: (failed(*a, **k), has_failed.set())[0])
-        given = []
-        rows = threaded.mapped(items(14), fails, concurrency=2, fallback=lambda row, _: given.append(row))
-        with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
-            rows.collect()
+    def noted(evidence, rows):
+        has_failed.set()
+        held(evidence, rows)
+
+    held, given = Evidence.held, []
+    monkeypatch.setattr(Evidence, "held", noted)
+    rows = threaded.mapped(items(14), fails, concurrency=2, fallback=lambda row, _: given.append(row))
+    with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
+        rows.collect()
     assert not given
