@@ -87,6 +87,16 @@ def test_a_check_tries_up_to_three_good_rows_since_one_may_have_gone_bad(service
     assert not any(service.scene.pauses)
 
 
+def test_a_check_waits_as_long_as_its_service_asks(service):
+    def fails(row):
+        if len(service.calls) == 12 and not any(service.scene.pauses):
+            raise error_with(status=429, headers={"Retry-After": "7"})
+        return 2 <= row < 12
+
+    assert service.fallen(items(14), fails) == list(range(2, 12))
+    assert (service.called[12], sum(service.scene.pauses)) == (1, 7)
+
+
 def test_if_the_function_refuses_to_do_a_row_again_twice_as_many_are_held_first(either):
     def fails(row):
         if row in either.called:
@@ -143,10 +153,10 @@ def test_a_check_gets_its_row_as_it_was_and_its_file(either, tmp_path):
         return number
 
     (tmp_path / "a").write_text("0\n")
-    (tmp_path / "b").write_text("1\n" * 10)
+    (tmp_path / "b").write_text("1\n" * 10 + "0\n")
     rows = rr.read([tmp_path / "a", tmp_path / "b"]).map(lambda line: [int(line)], divisible=True)
-    assert rows.map(taken, fallback=lambda row, _: row, **either.options).collect() == [0] + [[1]] * 10
-    assert seen == [(0, "a"), *[(1, "b")] * 10, (0, "a")]
+    assert rows.map(taken, fallback=lambda row, _: row, **either.options).collect() == [0, *[[1]] * 10, 0]
+    assert seen == [(0, "a"), *[(1, "b")] * 10, (0, "a"), (0, "b")]
 
 
 def test_a_row_that_an_earlier_function_has_dropped_is_no_witness(service):
@@ -178,6 +188,7 @@ def test_a_stored_result_is_no_witness_on_the_second_day(either, status):
 
 @pytest.mark.parametrize("per_task", [3, 14])
 def test_few_new_rows_beside_stored_ones_are_no_small_step(either, per_task):
+    either.worker_of = lambda task, _earlier: "b" if task else "a"
     either.mapped(rr.items(range(3, 14), per_task=11), never, cache="c").collect()
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
         either.fallen(items(14, per_task), always, 401, cache="c")
@@ -230,6 +241,12 @@ def test_it_pauses_only_for_the_first_of_them_in_each_process(service):
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
         service.fallen(items(60, 20), always, 500)
     assert sum(pause > 0 for pause in service.scene.pauses) == service.process
+
+
+def test_as_the_last_ever_fewer_of_them_are_called_again(service):
+    with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
+        service.fallen(items(30), always)
+    assert service.called[30:] == [0, 1, 3, 6, 10, 16, 25]
 
 
 def test_an_outage_at_the_start_that_ends_in_time_fails_no_job(service):
@@ -311,7 +328,20 @@ def test_one_that_would_lose_its_results_by_that_checks_a_row_instead(service):
     assert (service.endings, service.checks) == ([], [6])
 
 
-def test_so_does_one_that_would_repeat_a_slow_function(service):
+def test_so_does_one_that_would_repeat_its_fallback(service):
+    given = []
+    service.mapped(items(24, 12), among(12, 24), fallback=lambda row, _: given.append(row)).count()
+    assert given == list(range(12, 24))
+
+
+def test_or_the_next_function_for_its_stored_results(service):
+    passed = []
+    service.fallen(items(11), never, cache="c")
+    service.mapped(items(12), among(11, 12), cache="c").map(passed.append, divisible=True).count()
+    assert passed == [*range(11), None]
+
+
+def test_or_a_slow_function_before_it(service):
     fetched = []
 
     def fetch(line):
@@ -457,10 +487,10 @@ def test_an_outage_voids_the_status_of_a_row_that_waits_in_another_task(service)
     assert service.fallen(items(20, 1), service.down(2, 20)) == []
 
 
-def test_a_rate_limit_that_never_ends_is_waited_for_only_once(service):
+def test_a_rate_limit_that_never_ends_is_waited_for_only_once_in_each_process(service):
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
         service.fallen(service.file(30), service.down(5), 429)
-    assert sum(service.scene.pauses) < 6 * 120
+    assert sum(service.scene.pauses) < service.process * 120 + 120 + 7
 
 
 # -- unfit processes ---------------------------------------------------------------------------------------
