@@ -136,12 +136,14 @@ def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_a_stored_one_as_t
         rows = rr.read(busy.gzipped()).map(
             service, cache="c", ignore_edits=True, fallback=fallback, **options
         )
-        return rows.collect(), len(busy.calls)
+        return rows.collect(), [int(line) for line, _ in busy.calls if int(line) not in statuses]
 
     assert run(nothing)[0] == without(statuses)
-    assert run(lambda _row, _error: None) == (without(statuses), 21)
+    rows, witnesses = run(lambda _row, _error: None)
+    assert (rows, len(witnesses)) == (without(statuses), 1)
     statuses.clear()
-    assert run(nothing) == (without([]), 20)
+    rows, calls = run(nothing)
+    assert (rows, sorted(calls)) == (without([]), list(range(50, 70)))
 
 
 def test_a_rerun_may_try_only_rows_with_401(busy, options):

@@ -140,8 +140,9 @@ class Run:
         if self.calls_once:
             counts = Counter(key for call in self.calls for key in call.keys)
             assert max(counts.values()) == 1, "a row was called twice, despite max_attempts=1"
-        # Undeclared functions stand beside it. Such a task begins again until it is known to have no state.
-        if self.job.before and self.is_troubled and not self.job.has_cache:
+        # A task may begin again if it is quick, or until its undeclared functions are known to have no state.
+        is_taped = self.job.overlap or FORCE_VARIABLE in os.environ
+        if self.is_troubled and not self.job.has_cache and (self.job.before or not is_taped):
             return
         paid, steps = set(self.stored), defaultdict(list)
         for call in self.calls:
