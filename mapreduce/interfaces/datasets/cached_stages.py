@@ -64,7 +64,7 @@ class CachedStage(Stage):
 
         call = self.call
         caller = current_caller()
-        fallback = caller and caller.fallback_of(call)
+        fallback = None if caller is None else caller.fallback_of(call)
         calls = CachedCalls(
             self.cached,
             call.method,
