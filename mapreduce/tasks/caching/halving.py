@@ -39,7 +39,7 @@ class Halving:
         """Make all calls, and return the results of the missing rows in their order.
 
         Raises:
-            Held: no row has worked on this machine, so the whole batch waits for a witness.
+            Held: no call has worked in this process, so the whole batch waits for a witness.
         """
         holds = self._holds
         self._due = self._cache.halves(batch.missing, failed.error)[::-1]
@@ -49,7 +49,9 @@ class Halving:
             elif failed.tried.is_excused:
                 for call in self._held:
                     call.tried.is_excused = True
-            elif holds.has_proof:
+            elif holds.evidence.has_worked or (
+                holds.has_proof and (failed.tried.is_witnessed or holds.must_settle)
+            ):
                 holds.settle(list(self._held))
             elif not self._scout(failed.error):
                 failed.has_last_try = False  # it is halved again instead
