@@ -218,7 +218,7 @@ class Taping:
                     if self.is_quick:
                         self._unfollowed = results
                         break
-                    if self._may_give_more:
+                    if self._may_give_more or self._caller.holding:
                         self._enter()
                 else:
                     self._leave()

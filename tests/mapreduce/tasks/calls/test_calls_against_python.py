@@ -105,7 +105,7 @@ def test_errors_and_refusals_repeat_only_their_own_calls(seed, inline):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800), found_bugs=[412])
+    "seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800), found_bugs=[120, 412])
 )
 def test_so_they_do_in_many_programs(seed, inline):
     inline(seed)
