@@ -33,6 +33,7 @@ _OUR_FOLDERS = tuple(
 _EXAMPLES = os.path.join(MAPREDUCE_FOLDER, "examples", "")
 _SWITCHES = ("RINGREDUCE_TRACEBACK", "RINGREDUCE_DEBUG")
 _OFF = ("", "0", "f", "false", "n", "no", "off")
+MOST_LINES_BELOW = 12  # a message is repeated below a longer traceback, such as one through a client library
 
 _keeps_tracebacks = False
 
@@ -137,7 +138,9 @@ def _say_once(error: RingreduceError, change: Callable[[BaseException, str, obje
         change(error, "__cause__", None)
     if details:
         others = [note for note in getattr(error, "__notes__", ()) if note != details]
-        change(error, "__notes__", [*_without_message(details, str(error)), *others])
+        lines = _without_message(details, str(error))
+        again = [str(error)] if len(lines) > MOST_LINES_BELOW else []
+        change(error, "__notes__", [*lines, *others, *again])
 
 
 def _without_message(details: str, message: str) -> list[str]:

@@ -31,6 +31,14 @@ def test_a_typo_takes_a_few_lines_and_the_exception_stays_whole(capsys):
     assert traceback.format_exception(caught.value) == whole
 
 
+def test_the_message_follows_a_traceback_that_would_push_it_off_the_screen(capsys):
+    frames = '  File "client.py", line 1, in request\n    return send()\n' * 12
+    details = f"Traceback (most recent call last):\n{frames}client.Refused: no credit\nin map(ask) at a.py"
+    error = rr.TaskFailed("step 'map' failed: Refused: no credit", details)
+    print_error(type(error), error, None)
+    assert capsys.readouterr().err.splitlines()[-2:] == ["in map(ask) at a.py", str(error)]
+
+
 def test_an_error_of_the_script_alone_is_printed_as_python_does(capsys):
     @dataclass(frozen=True)
     class Frozen(Exception):
