@@ -33,7 +33,7 @@ _OUR_FOLDERS = tuple(
 _EXAMPLES = os.path.join(MAPREDUCE_FOLDER, "examples", "")
 _SWITCHES = ("RINGREDUCE_TRACEBACK", "RINGREDUCE_DEBUG")
 _OFF = ("", "0", "f", "false", "n", "no", "off")
-MOST_LINES_BELOW = 12  # a message is repeated below a longer traceback, such as one through a client library
+MOST_LINES_BELOW = 8  # a message is repeated below a longer traceback, such as one through a client library
 
 _keeps_tracebacks = False
 
