@@ -357,6 +357,11 @@ def test_each_named_upward_import_exists() -> None:
     assert [ends for ends in UPWARD if not any(is_between(*one, *ends) for one in upward)] == []
 
 
+def test_calls_know_nothing_of_division() -> None:
+    calls = [name for name in MODULES if name.startswith("mapreduce.tasks.calls")]
+    assert offenders(calls, lambda _, found: found.module.startswith("mapreduce.tasks.division")) == []
+
+
 def test_no_circle_of_imports_has_more_than_60_files() -> None:
     """Imports inside functions, and those for types, count too."""
     graph = networkx.DiGraph((name, found.module) for name in MODULES for found in imports(name))

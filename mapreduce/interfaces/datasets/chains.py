@@ -301,7 +301,7 @@ class Chain:
     def __call__(self, records: Iterator[Any]) -> Iterator[Any]:
         rows = self._rows_of(records)
         caller = current_caller()
-        run = None if caller is None else caller.run
+        run = caller.numbering if caller is not None and caller.numbering.passes_rows else None
         if caller is not None and run is None and caller.scout is not None:
             caller.scout.take(partial(self._applied, slice(self._users_span().stop)), rows)
         elif run is None:

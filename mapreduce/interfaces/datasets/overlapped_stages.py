@@ -119,7 +119,7 @@ def overlapped_rows(stage: Stage, rows: Iterator[Any], limit: int | None) -> Ite
     if id(stage.call) not in caller.windows:
         caller.windows[id(stage.call)] = Window(StageCalls(stage), caller, limit)
     window = caller.windows[id(stage.call)]
-    if caller.run is None and not window.calls.is_lenient:  # otherwise it has been given the rows
+    if not (caller.numbering.passes_rows or window.calls.is_lenient):  # otherwise it has been given the rows
         rows = window.ahead(rows)
     return _taken(window, stage, as_csv_rows(rows) if stage.takes_csv_rows else rows)
 

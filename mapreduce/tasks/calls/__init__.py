@@ -14,8 +14,12 @@ the loop           repeats                                               and exi
 `window`           one of many calls at once, in threads or on a loop    such calls end in any order
 =================  ====================================================  ===================================
 
-None of them decides anything. It tells the caller what it knows of a failure, and follows the answer of the
-one table in `retry_rule`. Each protects its rows with the one kind of snapshot in `row_snapshots`.
+Each reports what it has seen of a failure as a `FailedTry`. The caller makes a `Failure` of that, and the
+loop follows the answer of the one table in `retry_rule`. Each protects its rows with the one kind of snapshot
+in `row_snapshots`.
+
+Every attempt numbers its calls (`numbering`), so that the engine can count their tries. A tape stands behind
+that interface, and nothing here imports it.
 
 A call that crashes or hangs cannot ask. The parent process finds it in the *mark*
 (`mapreduce.tasks.common.call_marks`), and the engine counts that for its row

@@ -12,7 +12,7 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cached_property
 from itertools import islice
 from time import monotonic
@@ -29,10 +29,11 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.call_costs import CHECK_EVERY_S
 from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.numbering import Numbering
 from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then, decide
 from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.calls.statuses import answer_in, waiting_line
-from mapreduce.tasks.calls.tries import Tried, Tries
+from mapreduce.tasks.calls.tries import FailedTry, Tried, Tries
 from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.common.call_marks import AT, INSIDE, CallMark
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
@@ -46,9 +47,8 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.stash import Stash
     from mapreduce.tasks.calls.window import Window
     from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
-    from mapreduce.tasks.division.taped_run import TapedRun
 
-__all__ = ["CANNOT_RESTORE", "HAS_YIELDED", "CallSetup", "Caller", "CallingAttempt"]
+__all__ = ["CANNOT_RESTORE", "HAS_YIELDED", "CallSetup", "Caller", "CallingAttempt", "TapeLoop"]
 
 DEFAULT_ATTEMPTS = 3
 # So many calls that have not proved slow are those of a quick function.
@@ -112,11 +112,25 @@ class CallingAttempt(Protocol):
         """Whether its functions have something, such as a connection, that a new process would make anew."""
 
 
+class TapeLoop(Protocol):
+    """What a `Caller` asks of the loop that repeats all functions of a step."""
+
+    @property
+    def may_skip(self) -> bool:
+        """Whether the running call's row could be given up for ending this process."""
+
+    def failed_try(self) -> FailedTry:
+        """Describe the running call, which has raised an error."""
+
+    def take_back(self, pause_s: float | None) -> None:
+        """Undo that call. It is repeated here after this pause, or elsewhere."""
+
+
 class Caller:
     """The calls of one attempt.
 
     Attributes:
-        run: It tapes them, if the task may be divided.
+        numbering: It numbers them. If the task may be divided, it also tapes them.
         witnesses: They are None unless a row that crashes or hangs may be given up.
         trial: The attempt passes no row of its own, but seeks a witness for its first one.
         scout: It passes none either, but seeks one that works at all.
@@ -148,7 +162,7 @@ class Caller:
             attempt.row_place,
             setup.attempt,
         )
-        self.run: TapedRun | None = None
+        self.numbering = Numbering(self.tries, len(setup.calls))
         self.witnesses: Witnesses | None = None
         self.trial: RowTrial | None = None
         self.told, self.outages = Hold.NONE, 0
@@ -188,20 +202,14 @@ class Caller:
 
     # -- what the attempt and its tape ask -------------------------------------------------------------
 
-    def follow(self, run: TapedRun) -> None:
-        """The calls go on this tape."""
-        self.run = run
-        setup, calls = self.setup, run.function.calls
-        start = run.taping.start
-        setup.mark.set_good_from(start)
+    def follow(self, tape: Numbering, users: tuple[Any, ...]) -> None:
+        """The calls of these functions go on this tape."""
+        self.numbering = tape
+        setup = self.setup
+        setup.mark.set_good_from(tape.start)
         # A crash repeats the calls since the last save, and one attempt promises to repeat nothing.
         if setup.max_attempts > 1 and (setup.is_lenient or any(call.fallback for call in setup.calls)):
-            self._begin_witnessing(calls.users, start, calls.multiple)
-        if calls.overlapped is not None:
-            from mapreduce.tasks.calls.window import Window
-
-            window = Window(calls.overlapped(), self)
-            self.windows[id(window.calls.call)] = window
+            self._begin_witnessing(users, tape.start, tape.multiple)
 
     def begin(self, number: int, row: Any) -> Any:
         """A call on the tape begins with this row. Return the row, or `UsedUp` if it is to be skipped."""
@@ -305,9 +313,7 @@ class Caller:
             return True
         if setup.max_attempts < 2 or setup.is_lenient:
             return False
-        if self.run is None:
-            return self.is_declared(call)
-        return len(setup.calls) > 1 and (self.is_declared(call) or not self.run.taping.is_quick)
+        return self.numbering.needs_own_loop(is_declared=self.is_declared(call))
 
     @cached_property
     def generator_limit_s(self) -> float:
@@ -329,21 +335,14 @@ class Caller:
 
     def outside(self) -> AbstractContextManager[None]:
         """Enclose what is no work of the function's, in the middle of its call."""
-        is_inside = self.run is not None and self.run.taping.is_inside
-        return self.run.taping.interrupted() if self.run and is_inside else nullcontext()
+        return self.numbering.outside()
 
     # -- deciding --------------------------------------------------------------------------------------
 
     @property
     def row(self) -> int | None:
-        """The running call on the tape has begun at this row. It is None if no tape follows the calls."""
-        return None if self.run is None else self.run.taping.first
-
-    def untaped(self, index: int, number: int) -> Tried:
-        """Without a tape: return what a function's call with this number has been through."""
-        number = number * max(1, len(self.setup.calls)) + index
-        told = self.tries.earlier.pop(number, None)
-        return Tried(number) if told is None else Tried(number, failures=told.tries, ended=told.tries)
+        """See `Numbering`."""
+        return self.numbering.row
 
     def may_repeat(self, error: BaseException) -> bool:
         """Whether an error allows another try in this process."""
@@ -351,46 +350,51 @@ class Caller:
         return is_usual and self._attempt.may_pass(error)
 
     def decided(
-        self,
-        error: BaseException,
-        tried: Tried,
-        known: Failure,
-        *,
-        may_wait: bool = True,
-        may_guess: bool = True,
+        self, error: BaseException, tried: Tried, known: FailedTry, *, may_guess: bool = True
     ) -> Decision:
         """Count a failure, and return what follows.
 
         Args:
-            known: It has what the loop knows. Here `may_be_stale` only says that nothing speaks against it.
-            may_wait: The function needs no earlier rows, so a refusal is no failure.
-            may_guess: That also holds for a refusal that names no time.
+            may_guess: A refusal that names no time is no failure either.
         """
-        most = max(1, self.tries.most)
-        may_wait &= known.has_fallback or not self.setup.is_lenient
+        failure = self._failure_of(error, tried, known, may_guess=may_guess)
+        decision = decide(failure)
+        if decision.pause_s != failure.wait_s:
+            decision = decision._replace(pause_s=scaled(decision.pause_s))
+        tried.failures = decision.tries
+        if failure.wait_s and decision.tries < failure.most and self.is_first_with("refused"):
+            _say(waiting_line(task.step, failure.wait_s, tried.answer, error_line(error)))
+        return decision
+
+    def _failure_of(
+        self, error: BaseException, tried: Tried, known: FailedTry, *, may_guess: bool
+    ) -> Failure:
+        is_slow = known.looks_slow if known.has_fallback else self._is_worth_a_retry(tried, known.calls)
+        goes_by_call = known.is_trusted
+        if not goes_by_call and (is_slow or answer_in(error, unix_time()).is_refusal):
+            goes_by_call = self.numbering.goes_by_call()  # this is costly, and may end `is_resumable`
+        has_fallback = known.has_fallback and isinstance(error, Exception)
+        may_wait = goes_by_call and (has_fallback or not self.setup.is_lenient)
         wait_s = self.free_wait_s(error, tried, may_wait=may_wait, may_guess=may_guess)
-        answer = tried.answer
-        failures = tried.failures + 1
+        failures, most = tried.failures + 1, max(1, self.tries.most)
         may_move = not tried.waits.are_guesses_over  # a service that keeps refusing has been reached
-        failure = known._replace(
+        is_doubted = known.is_named and not (known.is_process_cleared or has_fallback)
+        return Failure(
             failures=failures,
             most=most,
             ended=tried.ended,
             name="" if self.setup.is_forced else f"{task.task_id}/{tried.number}",
             wait_s=wait_s,
-            is_lasting=answer.is_lasting,
-            refuses_row=answer.refuses_row,
+            is_lasting=tried.answer.is_lasting,
+            refuses_row=tried.answer.refuses_row,
             is_witnessed=tried.is_witnessed,
-            is_alone=known.is_alone and may_move,
-            may_be_stale=known.may_be_stale and may_move and failures >= most and self._holds_objects,
+            is_behind_held=known.is_behind_held,
+            is_slow=is_slow and goes_by_call,
+            can_stay=known.can_stay,
+            is_alone=may_move and known.is_first_call and self.numbering.is_resumable,
+            may_be_stale=may_move and is_doubted and failures >= most and self._holds_objects,
+            has_fallback=has_fallback,
         )
-        decision = decide(failure)
-        if decision.pause_s != wait_s:
-            decision = decision._replace(pause_s=scaled(decision.pause_s))
-        tried.failures = decision.tries
-        if wait_s and decision.tries < most and self.is_first_with("refused"):
-            _say(waiting_line(task.step, wait_s, answer, error_line(error)))
-        return decision
 
     def free_wait_s(
         self, error: BaseException, tried: Tried, *, may_wait: bool = True, may_guess: bool = True
@@ -412,20 +416,19 @@ class Caller:
         call = FailedCall(number, decision.tries, False, False, function=function)
         if self.row is not None:
             self._ending = decision, call
-        elif self.run is None and decision.then is not Then.FAIL_TASK:
+        elif self.numbering.names_calls and decision.then is not Then.FAIL_TASK:
             self._failed_call = call
             self._wait_s = decision.pause_s
 
-    def repeats(self, error: BaseException) -> bool:
+    def repeats(self, error: BaseException, loop: TapeLoop) -> bool:
         """Say whether the tape's loop repeats the call that has raised this. If so, it is taken back."""
         stay_one()
-        run, tries = self.run, self.tries
-        assert run is not None
+        tries = self.tries
         assert self.row is not None
         ending, self._ending = self._ending, None
         self.holding.clear()
         if self.held_at is not None:
-            run.take_back(pause_s=None)
+            loop.take_back(pause_s=None)
             return False
         if not tries.most or not self._attempt.may_pass(error):
             return False
@@ -433,53 +436,42 @@ class Caller:
         if lacks_memory:
             use_memory_reserve()
             decision = Decision(Then.MAKE_AGAIN, tries.failures + 1)
+        elif ending is None:
+            decision = self.decided(error, tries.tried(self.row), loop.failed_try())
         else:
-            decision = self._decided_for_tape(run, error) if ending is None else ending[0]
+            decision = ending[0]
         if decision.then is Then.FAIL_TASK:
             return False
         stays = decision.then in (Then.WAIT, Then.RETRY)
         call = self.setup.mark.failed_call()._replace(tries=decision.tries, failed_at=monotonic())
         if stays:
             clear_frames(error)  # their finalizers may count
-        run.take_back(pause_s=decision.pause_s if stays else None)
+        loop.take_back(pause_s=decision.pause_s if stays else None)
         if decision.then is not Then.WAIT and decision.tries < tries.most and not lacks_memory:
             self.tell_retry(error_line(error))
         self._wait_s = decision.pause_s
         if decision.then is Then.RETRY:
             tries.again()
         elif not stays:
-            call = call._replace(is_resumable=run.is_resumable, may_skip=lacks_memory and run.may_skip)
+            may_skip = lacks_memory and loop.may_skip
+            call = call._replace(is_resumable=self.numbering.is_resumable, may_skip=may_skip)
             if ending is not None and self.setup.calls:
                 call = call._replace(function=ending[1].function)
             has_raised = self.witnesses is not None and not (self.setup.is_lenient or lacks_memory)
             self._failed_call = call._replace(trial=Trial.RAISED) if has_raised else call
         return stays
 
-    def _decided_for_tape(self, run: TapedRun, error: BaseException) -> Decision:
-        assert self.row is not None
-        run.note_pace()
-        is_slow = self.is_worth_a_retry(self.tries.failures, run.taping.number // run.function.calls.multiple)
-        goes_by_call = (is_slow or answer_in(error, unix_time()).is_refusal) and run.goes_by_call()
-        known = Failure(
-            is_slow=is_slow and goes_by_call,
-            can_stay=not self.windows and run.can_take_back and run.taping.copies.are_complete,
-            is_alone=run.is_resumable,
-            may_be_stale=not self.windows,
-        )
-        if not known.can_stay and not self.why_repeats:
-            self.why_repeats = CANNOT_RESTORE if run.can_take_back else HAS_YIELDED
-        return self.decided(error, self.tries.tried(self.row), known, may_wait=goes_by_call)
-
-    def is_worth_a_retry(self, failures: int, calls: int) -> bool:
+    def _is_worth_a_retry(self, tried: Tried, calls: int) -> bool:
         """Whether a function may be slow, after so many calls. One that always fails has a mistake."""
-        is_young = calls <= QUICK_CALLS or (self.run is not None and self.run.function.calls.is_cached)
+        is_young = calls <= QUICK_CALLS or self.numbering.is_cached
         expects_outages = self.tries.most > DEFAULT_ATTEMPTS and is_young
-        return bool(self.setup.is_forced or failures or expects_outages or self.has_succeeded)
+        has_been_retried = tried.failures > 0 or tried.ended > 0
+        return self.setup.is_forced or has_been_retried or expects_outages or self.has_succeeded
 
     @property
     def has_succeeded(self) -> bool:
         """Whether slow calls of the step have returned, in this task or in another on this machine."""
-        is_known = self._is_slow or (self.run is not None and self.run.taping.start > 0)
+        is_known = self._is_slow or self.numbering.start > 0
         return is_known or os.path.exists(f"{self.setup.stage_path}.slow")
 
     def note_long_call(self, took_s: float) -> None:
@@ -502,12 +494,12 @@ class Caller:
     @property
     def number(self) -> int:
         """On a tape, the function that has got the latest row has begun at this one; else it is 0."""
-        if self.run is None:
-            return 0
         if self.scout is not None:
-            return self.scout.number
-        last = self.run.taping.number - 1
-        return 0 if self.row is None else last - last % self.multiple
+            return self.numbering.row_of(self.scout.number) or 0
+        if (row := self.row) is None:
+            return 0
+        last = row + self.numbering.rows_in_call - 1
+        return last - last % self.multiple
 
     @cached_property
     def multiple(self) -> int:
@@ -527,11 +519,11 @@ class Caller:
 
     def can_resume(self) -> bool:
         """Whether another attempt could go on at the running call."""
-        if self.run is None or self.row is None:
+        if self.row is None:
             return False
         with self.outside():
-            self.run.goes_by_call()
-            return self.run.is_resumable
+            self.numbering.goes_by_call()
+            return self.numbering.is_resumable
 
     def has_slow_function_before(self, index: int) -> bool:
         """Whether the functions before this one have made long calls in the attempt."""
@@ -588,8 +580,7 @@ class Caller:
         if wait_s is None:
             return
         self.has_paused = True
-        if self.run is not None:
-            self.run.mark_rules()
+        self.numbering.mark_rules()
         self.renew_limit(wait_s)
         collect_cycles()
         self.wait(wait_s)
@@ -634,8 +625,7 @@ class Caller:
     def tell_earlier(self, call: FailedCall) -> None:
         """This call has ended an attempt, whose window may have held the results of many others."""
         self.tell_retry(call.reason)
-        assert self.run is not None
-        if not self.windows or self.run.function.calls.is_cached or not self.is_first_with("repeats"):
+        if not self.windows or self.numbering.is_cached or not self.is_first_with("repeats"):
             return
         advice = "cache= would keep their results"
         if self.setup.limit_s and all(one.overlap != "async" for one in self.setup.calls):

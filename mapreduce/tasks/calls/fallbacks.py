@@ -16,9 +16,9 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.fallen_rows import list_fallen
 from mapreduce.tasks.calls.holds import HeldCall, Holds
-from mapreduce.tasks.calls.retry_rule import Decision, Failure
+from mapreduce.tasks.calls.retry_rule import Decision
 from mapreduce.tasks.calls.row_snapshots import held, released
-from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.calls.tries import FailedTry, Tried
 from mapreduce.tasks.ranges.guards import add_to_counter, readable_counters
 
 if TYPE_CHECKING:
@@ -81,7 +81,7 @@ class Fallback:
         readable_counters().setdefault(self._results, 1)
 
     def decided(
-        self, error: BaseException, tried: Tried, known: Failure, missing: Collection[bytes], *, behind: int
+        self, error: BaseException, tried: Tried, known: FailedTry, missing: Collection[bytes], *, behind: int
     ) -> Decision:
         """Like `Caller.decided`.
 

@@ -36,10 +36,10 @@ from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.fallbacks import GivenUp
 from mapreduce.tasks.calls.function_origins import JOBS, interface_of, is_ours
 from mapreduce.tasks.calls.holds import Held, HeldCall
-from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
+from mapreduce.tasks.calls.retry_rule import Decision, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held, released
 from mapreduce.tasks.calls.stash import Finished, key_of
-from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.calls.tries import FailedTry, Tried
 from mapreduce.tasks.child.task_files import stay_one
 from mapreduce.tasks.ranges.guards import readable_counters
 
@@ -134,7 +134,7 @@ class InnerCall:
         caller = self._caller
         self._calls += 1
         tried = self._tried() if caller.tries.earlier or caller.tries.failures else None
-        earlier = tried.failures if tried and caller.run else 0  # the tape counts these
+        earlier = tried.counted if tried else 0
         fallback = self.fallback
         if fallback is not None and (fallback.resumed or fallback.holds.stash or caller.used_up):
             match self._made_before(row):
@@ -311,45 +311,34 @@ class InnerCall:
     def _tried(self) -> Tried:
         """Return what this call has been through in earlier attempts."""
         caller = self._caller
-        if caller.run is None:
-            tried = caller.untaped(self.index, self._calls)
-        else:
-            told = caller.tries.told
-            tried = Tried(caller.row or 0, ended=told.tries if told else 0)
-            if told is not None and told.function == self.index and not self._has_many_calls:
-                tried.failures = told.tries
+        tried = caller.numbering.tried(self.index, self._calls, is_only_call=not self._has_many_calls)
         caller.tries.show(tried.failures)
         return tried
 
     @property
     def _has_many_calls(self) -> bool:
-        """Whether one call on the tape may have several of this function."""
-        assert self._caller.run is not None
-        calls = self._caller.run.function.calls
+        """Whether one call of the step may have several of this function."""
         before = self._caller.setup.calls[: self.index]
         is_expanded = any(call.method in ("flat_map", "map_batches") for call in before)
-        return is_expanded or (calls.multiple > 1 and self._method != "map_batches")
+        return is_expanded or (self._caller.numbering.multiple > 1 and self._method != "map_batches")
 
     def _decided(
         self, error: BaseException, tried: Tried, snapshot: RowSnapshot, took_s: float
     ) -> Decision | None:
         """Return None if the error is to pass on."""
         stay_one()
-        caller, run = self._caller, self._caller.run
+        caller, numbering = self._caller, self._caller.numbering
         if not caller.may_repeat(error) or (caller.row is None and not self._is_declared):
             return None
         can_stay = snapshot.is_complete and (self._method != "filter" or snapshot.restore())
         with caller.outside():
-            if run is not None:
-                run.note_pace()
+            numbering.note_pace()
             is_sure = took_s >= LONG_CALL_S or self._pace.took_s >= CHECK_EVERY_S
             if is_sure and (caller.long_calls or self._pace.is_slow):
                 caller.note_slow()
-            if not (self._is_declared or (run is not None and run.goes_by_call())):
+            if not (self._is_declared or numbering.goes_by_call()):
                 return None
-            is_resumable = run is not None and caller.row is not None and run.is_resumable
-            is_named = run is None or caller.row is not None  # so the engine can count its tries
-            is_slow = self._is_slow(error, took_s, tried)
+            is_resumable = caller.row is not None and numbering.is_resumable
             if not can_stay:
                 caller.why_repeats = CANNOT_RESTORE
                 if not self.fallback:
@@ -357,19 +346,21 @@ class InnerCall:
                 tried.failures = self._failures_of_remade_row(
                     is_counted=is_resumable and caller.has_succeeded
                 )
-            known = Failure(
-                is_slow=is_slow,
-                can_stay=can_stay,
-                is_alone=is_resumable and self._is_first_call,
-                may_be_stale=is_resumable or (is_named and not self.fallback),
-                has_fallback=self.fallback is not None and isinstance(error, Exception),
+            known = FailedTry(
+                self._calls,
+                can_stay,
+                is_first_call=self._is_first_call,
+                # With a fallback, one call is no reason to repeat a whole task.
+                is_named=is_resumable or (numbering.names_calls and not self.fallback),
+                has_fallback=self.fallback is not None,
+                looks_slow=self.fallback is None or self._looks_slow(error, took_s),
             )
             if self.fallback is None:
                 decision = caller.decided(error, tried, known)
             else:
                 cache = self.fallback.holds.cache if self.is_cached else None
                 decision = self.fallback.decided(error, tried, known, cache.misses if cache else {}, behind=1)
-            if decision.then is Then.RETRY and is_slow:
+            if decision.then is Then.RETRY and known.looks_slow:
                 caller.tell_retry(error_line(error))
         if decision.then in (Then.WAIT, Then.RETRY, Then.HOLD, Then.FALL_BACK):
             clear_frames(error)
@@ -380,19 +371,13 @@ class InnerCall:
 
     @property
     def _is_first_call(self) -> bool:
-        """Whether no other call has been made for the running call on the tape."""
-        run = self._caller.run
-        assert run is not None
-        assert run.taping.first is not None
-        has_one_row = run.taping.number - run.taping.first == 1
-        return self.index == 0 and (has_one_row or self._method == "map_batches")
+        """Whether no other call has been made for the step's running call."""
+        rows = self._caller.numbering.rows_in_call
+        return self.index == 0 and (rows == 1 or (rows > 1 and self._method == "map_batches"))
 
-    def _is_slow(self, error: BaseException, took_s: float, tried: Tried) -> bool:
+    def _looks_slow(self, error: BaseException, took_s: float) -> bool:
         """A function with a fallback is retried in any case, and only its pauses depend on this."""
-        caller = self._caller
-        if not self.fallback:
-            return caller.is_worth_a_retry(tried.failures + tried.ended, self._calls)
-        if caller.setup.is_forced or took_s >= LONG_CALL_S:
+        if self._caller.setup.is_forced or took_s >= LONG_CALL_S:
             return True
         return self._pace.is_slow if self._pace.calls else not isinstance(error, _MISTAKES)
 

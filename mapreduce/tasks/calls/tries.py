@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from mapreduce.context import task
 from mapreduce.errors import InputError
@@ -14,7 +15,7 @@ from mapreduce.fragments import FailedCall, Trial
 from mapreduce.tasks.calls.statuses import Answer, Waits
 from mapreduce.tasks.common.call_marks import CallMark
 
-__all__ = ["Tried", "Tries", "UsedUp"]
+__all__ = ["FailedTry", "Tried", "Tries", "UsedUp"]
 
 _NO_ANSWER = Answer()
 
@@ -32,6 +33,7 @@ class Tried:
         ended: See `Failure`.
         answer: Its service has answered this to its latest try.
         failures: So many of its tries have failed.
+        counted: So many of those failures are counted as retries elsewhere: by the tape.
         waits: It has had these free waits.
         is_witnessed: It goes to the fallback once it has no try left; see `holds`.
         is_excused: It has needed no witness for that, so nothing shows that its rows are bad.
@@ -40,10 +42,36 @@ class Tried:
     number: int
     failures: int = 0
     ended: int = 0
+    counted: int = 0
     waits: Waits = field(default_factory=Waits)
     answer: Answer = _NO_ANSWER
     is_witnessed: bool = False
     is_excused: bool = False
+
+
+class FailedTry(NamedTuple):
+    """What a loop has seen of a try that has raised an error. `Caller.decided` makes a `Failure` of it.
+
+    Attributes:
+        calls: Its function has begun so many in this attempt.
+        can_stay, is_behind_held: See `Failure`.
+        is_trusted: Its function is known to need no earlier rows. Otherwise the `Numbering` is asked.
+        is_first_call: No call has succeeded since the row at which another attempt would go on.
+        is_named: If the attempt ends, the next one has further tries for this very call.
+        is_process_cleared: Other calls show that its process works, or its window finds that out.
+        has_fallback: Its function has one.
+        looks_slow: The times of such a function's calls, or the error, speak for a pause.
+    """
+
+    calls: int
+    can_stay: bool
+    is_trusted: bool = True
+    is_first_call: bool = True
+    is_named: bool = True
+    is_process_cleared: bool = False
+    has_fallback: bool = False
+    looks_slow: bool = True
+    is_behind_held: bool = False
 
 
 class Tries:

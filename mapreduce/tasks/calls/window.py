@@ -86,10 +86,10 @@ from mapreduce.tasks.calls.fallbacks import GivenUp
 from mapreduce.tasks.calls.holds import Held, HeldCall
 from mapreduce.tasks.calls.inner_calls import CallTimeout
 from mapreduce.tasks.calls.rate_limits import limiter_of
-from mapreduce.tasks.calls.retry_rule import Decision, Failure, Then
+from mapreduce.tasks.calls.retry_rule import Decision, Then
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, released
 from mapreduce.tasks.calls.stash import Finished, key_of
-from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.calls.tries import FailedTry, Tried
 from mapreduce.tasks.calls.window_pace import WindowPace
 from mapreduce.tasks.starting.memory_limit import waiting_room_bytes
 
@@ -199,7 +199,7 @@ class Window:
         # `skip:N` drops a row at its first error.
         self._skips_errors = calls.is_lenient and self._fallback is None
         # A failed call may be repeated here.
-        self._repeats = caller.run is not None or caller.is_declared(calls.call)
+        self._repeats = caller.numbering.watches_state or caller.is_declared(calls.call)
         self._limiter = limiter_of(calls.call, monotonic())  # It keeps the starts within `per_minute=`.
         self._closed_until = -inf  # After two refusals, no call starts before this time.
         self._refused: _Call | None = None  # It is the latest refused call, unless one has succeeded since.
@@ -219,7 +219,7 @@ class Window:
         self._waiting: deque[_Call] = deque()  # These calls wait for their turn, in order.
         self._turn: _Call | None = None  # This call has its turn, and has not been taken yet.
         # The calls with these numbers have ended earlier attempts.
-        self._suspects = frozenset(caller.tries.earlier if caller.run else ())
+        self._suspects = frozenset(map(caller.numbering.row_of, caller.tries.earlier))
         self._blamed: float = -inf  # It is the latest of them that has had its turn.
         self._in_flight = 0  # So many calls are READY, RUNNING, PAUSING or DOUBTED.
         self._order = count()  # It breaks ties in the two heaps.
@@ -383,7 +383,7 @@ class Window:
         for one, call in self._running.items():
             is_alone = call is turn and len(self._running) == 1
             grace_s = CANCELLING_FRACTION * self._caller.setup.limit_s if self._may_cancel(call) else 0.0
-            row = None if is_alone or self._caller.run is None else call.number
+            row = None if is_alone else self._caller.numbering.row_of(call.number)
             self._caller.setup.mark.set_oldest(row, one.began_at + grace_s)
             return
         self._mark_idle(wait_s)
@@ -460,8 +460,7 @@ class Window:
         return call
 
     def _new_call(self, number: int) -> _Call:
-        caller = self._caller
-        return _Call(number, Tried(number) if caller.run else caller.untaped(self._index, number))
+        return _Call(number, self._caller.numbering.tried_ahead(self._index, number))
 
     def _with_cursors(self, rows: Iterator[Any], cursors: list[Any]) -> Iterator[Any]:
         for row in rows:
@@ -664,26 +663,24 @@ class Window:
         if then not in (Then.WAIT, Then.FAIL_TASK):
             self._tell_error(call)
 
-    def _known_of(self, call: _Call, error: BaseException) -> Failure:
+    def _known_of(self, call: _Call, error: BaseException) -> FailedTry:
         assert call.snapshot is not None
         caller = self._caller
-        has_fallback = self._fallback is not None and isinstance(error, Exception)
         if not call.snapshot.is_complete:
             caller.why_repeats = CANNOT_RESTORE
-            if has_fallback and not self._is_resumable:  # the tries of its task stand in for its own
+            if self._fallback is not None and isinstance(error, Exception) and not self._is_resumable:
+                # The tries of its task stand in for its own.
                 call.tried.failures = max(call.tried.failures, caller.tries.attempt - 1)
-        failures = call.tried.ended or (call.witness_from == -inf)  # then another call has succeeded
-        return Failure(
-            is_slow=self._fallback is not None or caller.is_worth_a_retry(failures, call.number),
-            can_stay=call.snapshot.is_complete,
-            is_alone=self._is_resumable,
-            may_be_stale=not (self._is_resumable or has_fallback or self._good_from > call.first_failed_at),
-            has_fallback=has_fallback,
+        return FailedTry(
+            call.number,
+            call.snapshot.is_complete,
+            is_process_cleared=self._is_resumable or self._good_from > call.first_failed_at,
+            has_fallback=self._fallback is not None,
         )
 
     @property
     def _is_resumable(self) -> bool:
-        return self._caller.run is not None and self._caller.run.is_resumable
+        return self._caller.numbering.is_resumable
 
     def _is_given_up(self) -> bool:
         """Whether `skip:N` takes a call that has failed in its last try."""
@@ -848,7 +845,8 @@ class Window:
     # -- the stash ---------------------------------------------------------------------------------------
 
     def _number_of(self, call: _Call) -> int:
-        return call.number if self._caller.run is not None and call.read else self._caller.number
+        row = self._caller.numbering.row_of(call.number) if call.read else None
+        return self._caller.number if row is None else row
 
     def _recall(self, call: _Call) -> bool:
         """Take what an earlier attempt has left of a call. Return whether there was anything."""

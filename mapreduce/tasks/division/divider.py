@@ -163,7 +163,7 @@ class Divider(TapedRun):
         return chain.from_iterable(self._result_iterators(transform, iter(rows)))
 
     def through_mapper(self, owner: object, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:
-        """See `TapedRun`."""
+        """See `Numbering`."""
         is_taped = owner is self.function.owner and self.function.calls.transform is not None
         return self.through(transform, rows) if is_taped else transform(rows)
 
@@ -182,7 +182,7 @@ class Divider(TapedRun):
         return extent._replace(input_share=self._input_fraction), summary
 
     def _extent(self, begin: SavePoint, end: SavePoint) -> TapeExtent:
-        extent = TapeExtent(begin.row, end.row, end.row, self._multiple, self._row_s)
+        extent = TapeExtent(begin.row, end.row, end.row, self.multiple, self._row_s)
         extent = extent._replace(is_overlapped=self.window is not None)
         return extent._replace(input_share=self._fraction_done(), skipped=end.skipped - begin.skipped)
 
@@ -268,7 +268,7 @@ class Divider(TapedRun):
         self._has_offered = True
         self._attempt.offer_rest()
         # The answer is worth a wait if the next chance is a long batch away.
-        return take_request(path, wait_s=min(DIVISION_S, self.taping.pace.row_s * self._multiple / 20))
+        return take_request(path, wait_s=min(DIVISION_S, self.taping.pace.row_s * self.multiple / 20))
 
     def _answer(self, request: RestRequest, row: object) -> None:
         """Go over to `STORED`, unless that does not pay or proves impossible."""
@@ -297,7 +297,7 @@ class Divider(TapedRun):
         self._store = RowStore(
             tape=self._tape,
             number=self.taping.number,
-            multiple=self._multiple,
+            multiple=self.multiple,
             most_bytes=self._tape.size_bytes + min(room_bytes, max(FIRST_REST_BYTES, self._earlier_bytes)),
             stop=self._forcing.rest_stop if self._forcing else inf,
             place=self._attempt.row_place,

@@ -106,7 +106,7 @@ class FragmentRun(TapedRun):
 
     def _extent(self, begin: SavePoint, end: SavePoint) -> TapeExtent:
         skipped = end.skipped - begin.skipped
-        return TapeExtent(begin.row, end.row, 0, self._multiple, self._row_s, skipped=skipped)
+        return TapeExtent(begin.row, end.row, 0, self.multiple, self._row_s, skipped=skipped)
 
     def _why_unusable(self) -> str:
         """Say why the results cannot travel, or return ""."""
@@ -188,7 +188,7 @@ class FragmentRun(TapedRun):
         left = stop - taping.number
         if self.window is not None:
             return request is not None and self.window.saved_s(left) > DIVISION_S
-        if not taping.pace.is_known or left <= self._multiple or left * taping.pace.row_s < 2 * DIVISION_S:
+        if not taping.pace.is_known or left <= self.multiple or left * taping.pace.row_s < 2 * DIVISION_S:
             return False
         return taping.pace.function_s >= most_s or request is not None
 

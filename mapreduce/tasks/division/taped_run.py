@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 from time import monotonic
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
@@ -14,8 +15,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Protocol
 from mapreduce.errors import BadValue
 from mapreduce.fragments import TapeExtent
 from mapreduce.tasks.attempts.user_results import checked_counters
-from mapreduce.tasks.calls.caller import Caller
-from mapreduce.tasks.calls.numbering import Transform
+from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
+from mapreduce.tasks.calls.numbering import Numbering, Transform
+from mapreduce.tasks.calls.tries import FailedTry, Tried
 from mapreduce.tasks.common.call_marks import AT
 from mapreduce.tasks.division.call_counters import added_since
 from mapreduce.tasks.division.forcing import forcing
@@ -25,6 +27,7 @@ from mapreduce.tasks.division.taping import Taping
 from mapreduce.tasks.division.task_functions import TaskFunction
 
 if TYPE_CHECKING:
+    from mapreduce.tasks.calls.window import Window
     from mapreduce.tasks.division.purity import Purity
 
 __all__ = ["RunSetup", "TapedAttempt", "TapedRun", "why_not_taped"]
@@ -81,28 +84,32 @@ def why_not_taped(error: Exception | None) -> str:
     return "their rows or results are too large to store"
 
 
-class TapedRun(ABC):
-    """The calls of one attempt, from row `start` on.
+class TapedRun(Numbering, ABC):
+    """The calls of one attempt, from row `start` on. Each has the number of its first row.
 
     Attributes:
         window: It is None unless the function has many calls at once.
         state: See `Summary`.
         function: Its calls are taped.
-        caller, tries: They repeat failed calls, and count their tries.
+        caller: It repeats failed calls.
+        start, multiple, is_cached: See `Numbering`.
         taping: It passes the rows, and writes the tape.
     """
+
+    passes_rows = watches_state = True
 
     def __init__(self, setup: RunSetup, attempt: TapedAttempt, start: int, purity: Purity | None) -> None:
         self.function = setup.function
         self.caller = caller = setup.caller
-        self.tries = caller.tries
-        self.taping = Taping(setup.tape, start, setup.function.calls, caller, self)
+        super().__init__(caller.tries, len(caller.setup.calls))
+        calls = setup.function.calls
+        self.start, self.multiple, self.is_cached = start, calls.multiple, calls.is_cached
+        self.taping = Taping(setup.tape, start, calls, caller, self)
         self.state = b""
         self._setup = setup  # It is fixed for the attempt.
         self._attempt = attempt  # It reads the rows, and hands the saves in.
         self._tape = setup.tape  # It records the result of each call.
         self._purity = purity  # It checks an undeclared function for state; None if no check is needed.
-        self._multiple = setup.function.calls.multiple  # A call takes so many rows.
         self._saves = SavePoints(start)  # It knows where each save begins and ends.
         self._saved_at = monotonic()  # The latest save was made then, or else the attempt began.
         # It is None except in tests and in `ringreduce chaos`.
@@ -111,8 +118,13 @@ class TapedRun(ABC):
             self.taping.pace.check_every_s = 0.0
         if not setup.function.is_checked:
             self.taping.copies.allowance_s = FIRST_COPIES_S
-        caller.follow(self)
-        self.window = next(iter(caller.windows.values()), None)
+        caller.follow(self, calls.users)
+        self.window: Window | None = None
+        if calls.overlapped is not None:
+            from mapreduce.tasks.calls import window
+
+            self.window = window.Window(calls.overlapped(), caller)
+            caller.windows[id(self.window.calls.call)] = self.window
 
     @abstractmethod
     def goes_on(self, row: object) -> bool:
@@ -141,10 +153,6 @@ class TapedRun(ABC):
     def _extent(self, begin: SavePoint, end: SavePoint) -> TapeExtent:
         """Describe a tape that has the results between these points."""
 
-    def through_mapper(self, owner: object, transform: Transform, rows: Iterator[Any]) -> Iterator[Any]:  # noqa: ARG002
-        """A dataset's mapper is about to pass rows to the user's functions."""
-        return transform(rows)
-
     def end(self) -> None:
         """The function is not called any more."""
         self.note_pace()
@@ -155,7 +163,7 @@ class TapedRun(ABC):
         """Return the row and the seconds of the running call, if it stands out. Any thread may ask."""
         first = self.taping.first
         took_s = monotonic() - self.caller.setup.mark.numbers[AT]
-        usual_s = self.taping.pace.row_s * self._multiple
+        usual_s = self.taping.pace.row_s * self.multiple
         if first is None or took_s < max(STANDS_OUT_S, STANDS_OUT_TIMES * usual_s):
             return None
         return first, took_s
@@ -192,7 +200,7 @@ class TapedRun(ABC):
         if earlier is not None and earlier.tries < self.tries.most:
             self.caller.tell_earlier(earlier)
         is_forced = self._forcing is not None and self._forcing.saves_at(taping.number)
-        if earlier is not None or is_forced or self._is_due(taping.pace.row_s * self._multiple):
+        if earlier is not None or is_forced or self._is_due(taping.pace.row_s * self.multiple):
             self._save()
         self.mark_rules()
 
@@ -246,6 +254,50 @@ class TapedRun(ABC):
 
     # -- what the caller asks ---------------------------------------------------------------------------
 
+    def tried(self, function: int, number: int, *, is_only_call: bool = True) -> Tried:  # noqa: ARG002
+        """See `Numbering`. The engine knows only the row, and which function has failed for it."""
+        told = self.tries.told
+        tried = Tried(self.row or 0, ended=told.tries if told else 0)
+        if told is not None and told.function == function and is_only_call:
+            tried.failures = tried.counted = told.tries
+        return tried
+
+    def tried_ahead(self, function: int, number: int) -> Tried:  # noqa: ARG002
+        """See `Numbering`. A row that has ended an attempt begins only at its turn, and is told then."""
+        return Tried(number)
+
+    def row_of(self, number: int) -> int:
+        return number
+
+    @property
+    def row(self) -> int | None:
+        return self.taping.first
+
+    @property
+    def rows_in_call(self) -> int:
+        return 0 if self.taping.first is None else self.taping.number - self.taping.first
+
+    @property
+    def names_calls(self) -> bool:
+        return self.taping.first is not None
+
+    def needs_own_loop(self, *, is_declared: bool) -> bool:
+        """The tape's loop serves a function that is alone in its step."""
+        return self._functions > 1 and (is_declared or not self.taping.is_quick)
+
+    def outside(self) -> AbstractContextManager[None]:
+        return self.taping.interrupted() if self.taping.is_inside else nullcontext()
+
+    def failed_try(self) -> FailedTry:
+        """See `TapeLoop`. A window has repeated its calls as far as it may."""
+        self.note_pace()
+        caller = self.caller
+        can_stay = not caller.windows and self.can_take_back and self.taping.copies.are_complete
+        if not can_stay and not caller.why_repeats:
+            caller.why_repeats = CANNOT_RESTORE if self.can_take_back else HAS_YIELDED
+        calls = self.taping.number // self.multiple
+        return FailedTry(calls, can_stay, is_trusted=False, is_process_cleared=bool(caller.windows))
+
     @property
     def may_skip(self) -> bool:
         """Only the first call of a new process cannot have suffered from earlier ones, as by a leak."""
@@ -258,7 +310,6 @@ class TapedRun(ABC):
         return may_give_up and not self.may_skip and self.tries.is_last(self.taping.number)
 
     def mark_rules(self) -> None:
-        """Write into the mark what holds if the process ends now."""
         self.caller.setup.mark.set_rules(
             limits_calls=self._goes_by_call or self.caller.limits_each_call,
             is_resumable=self.is_resumable,
@@ -266,7 +317,6 @@ class TapedRun(ABC):
         )
 
     def goes_by_call(self) -> bool:
-        """Whether its functions need no earlier rows, as far as they show by now."""
         self._check_state()
         return self._goes_by_call
 
@@ -277,6 +327,5 @@ class TapedRun(ABC):
             self._save()
 
     def note_pace(self) -> None:
-        """Tell the caller if slow calls have returned."""
         if self.taping.is_slow:
             self.caller.note_slow()

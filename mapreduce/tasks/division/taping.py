@@ -28,7 +28,7 @@ from mapreduce.errors import BadValue
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.tasks.attempts.skipped_records import Skipped
 from mapreduce.tasks.calls.call_costs import COST_FRACTION, LONG_CALL_S, VALUE_COST_S
-from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.calls.caller import Caller, TapeLoop
 from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW
 from mapreduce.tasks.division.call_counters import CallCounters
@@ -50,8 +50,8 @@ ROWS_AFTER_MISS = 16
 MOST_HITS = 256
 
 
-class Judge(Protocol):
-    """Decides for a `Taping` where to stop."""
+class Judge(TapeLoop, Protocol):
+    """Decides for a `Taping` where to stop, and answers the caller about a failed call."""
 
     def goes_on(self, row: object) -> bool:
         """Say whether to begin the call of this row. It is asked at each check, and after a failure."""
@@ -328,7 +328,7 @@ class Taping:
         if self._is_prolonged:
             self._end_prolonging()
         self._caller.is_cut = False
-        repeats = self._caller.repeats(error)
+        repeats = self._caller.repeats(error, self._judge)
         self.pace.failed_s += monotonic() - began_at
         return repeats
 

@@ -4,7 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
+from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED
+from mapreduce.tasks.division.taped_run import TapedRun
 
 
 @pytest.mark.parametrize(
@@ -13,9 +14,9 @@ from mapreduce.tasks.calls.caller import CANNOT_RESTORE, HAS_YIELDED, Caller
     ids=["repeated in place", "no copy of its row", "has yielded"],
 )
 def test_only_a_call_that_cannot_stay_gets_a_reason(can_take_back, has_copies, why):
-    caller = Mock(row=0, windows=[], why_repeats="")
-    run = Mock(can_take_back=can_take_back)
-    run.taping.number = run.function.calls.multiple = 1
+    caller = Mock(windows=[], why_repeats="")
+    run = Mock(caller=caller, can_take_back=can_take_back)
+    run.taping.number = run.multiple = 1
     run.taping.copies.are_complete = has_copies
-    Caller._decided_for_tape(caller, run, ConnectionError())
+    TapedRun.failed_try(run)
     assert caller.why_repeats == why
