@@ -14,9 +14,10 @@ import ringreduce as rr
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.fragments import RestRequest
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
-from mapreduce.tasks.calls import rate_limits, retry_rule, statuses, window
+from mapreduce.tasks.calls import rate_limits, retry_rule, statuses, window, window_flight, window_tries
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.calls.window_pace import WindowPace
+from mapreduce.tasks.calls.window_tries import WindowTries
 from mapreduce.tasks.division import divider, fragment_run, pace, taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from mapreduce.tasks.division.taped_run import TapedRun
@@ -73,22 +74,25 @@ class Service:
 @pytest.fixture
 def service(tmp_path, monkeypatch, tapes):
     made = Service(tmp_path)
-    setup, begin, mark = JobRun._setup, Window.__init__, Window._mark
+    setup, begin, mark = JobRun._setup, Window.__init__, WindowTries.mark
     made.is_stalled = False
 
-    def counting(*given, **named):
+    owners = {}
+
+    def counting(self, *given, **named):
         made.windows += 1
-        begin(*given, **named)
+        begin(self, *given, **named)
+        owners[self._flight.tries] = self
 
     def noting(self, turn, wait_s):
         """A window is stalled while only the call whose turn it is runs, and no other can begin."""
         mark(self, turn, wait_s)
         with made.changed:
-            made.is_stalled = list(self._running.values()) == [turn] and not self._may_read(turn)
+            made.is_stalled = list(self.running.values()) == [turn] and not owners[self]._may_read(turn)
             made.changed.notify_all()
 
     monkeypatch.setattr(Window, "__init__", counting)
-    monkeypatch.setattr(Window, "_mark", noting)
+    monkeypatch.setattr(WindowTries, "mark", noting)
     monkeypatch.setattr(retry_rule, "pause_s", lambda *_: 0.0)
     monkeypatch.setattr(
         JobRun,
@@ -616,17 +620,18 @@ class Away(Exception):
 def skip_waits_once_idle(service, monkeypatch):
     """Return the rows that had begun whenever the window could only wait. Its clock then jumps."""
     seen, clock = [], SimpleNamespace(now=0.0)
-    collect = Window._collect
+    collect = WindowTries.collect
 
     def collecting(self, wait_s):
-        if wait_s > 0 and not self._running:
+        if wait_s > 0 and not self.running:
             seen.append(len(set(service.begun)))
             clock.now += wait_s
             wait_s = 0.0
         collect(self, wait_s)
 
-    monkeypatch.setattr(Window, "_collect", collecting)
-    monkeypatch.setattr(window, "monotonic", lambda: clock.now)
+    monkeypatch.setattr(WindowTries, "collect", collecting)
+    for module in (window, window_flight, window_tries):
+        monkeypatch.setattr(module, "monotonic", lambda: clock.now)
     return seen
 
 
@@ -634,21 +639,21 @@ def skip_waits_once_idle(service, monkeypatch):
 def test_other_calls_wait_only_after_two_refused_rows_in_succession(service, monkeypatch, refused, begun):
     monkeypatch.setattr(window, "READ_AHEAD_TIMES", 2)
     seen = skip_waits_once_idle(service, monkeypatch)
-    start = Window._start_ready
+    start = WindowTries.start
 
     def one_at_a_time(self, turn):  # so that they end in order
-        self._most_in_flight = 1
+        self.most = 1
         try:
             return start(self, turn)
         finally:
-            self._most_in_flight = 4
+            self.most = 4
 
     def call(number, tries):
         if number in refused and tries < 3:
             raise Away
         return number
 
-    monkeypatch.setattr(Window, "_start_ready", one_at_a_time)
+    monkeypatch.setattr(WindowTries, "start", one_at_a_time)
     assert service.threaded(call).collect() == NUMBERS
     assert seen[0] == begun
     assert seen[-1] == ROWS

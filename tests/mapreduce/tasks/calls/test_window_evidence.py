@@ -4,12 +4,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from mapreduce.tasks.calls.window import Window, _State
+from mapreduce.tasks.calls.window import Window
+from mapreduce.tasks.calls.window_calls import State
+from mapreduce.tasks.calls.window_flight import Flight
 
 
 @pytest.mark.parametrize("ready", [[], ["a call that waits for the rate limiter"]])
 def test_doubts_are_settled_only_when_no_call_is_left_that_could_be_a_witness(ready):
-    window = Mock(_doubted=["a call"], _running={}, _ready=ready, _pausing=[])
-    window._start_ready.return_value = window._cancel_overdue.return_value = 1.0
-    Window._wait_for(window, Mock(state=_State.DONE))
-    assert window._settle_doubts.called is (not ready)
+    flight = Mock(doubted=["a call"], tries=Mock(running={}, ready=ready), pausing=[])
+    flight.is_quiet = Flight.is_quiet.fget(flight)
+    flight.tries.start.return_value = flight.tries.cancel_overdue.return_value = 1.0
+    Window._wait_for(Mock(_flight=flight), Mock(state=State.DONE))
+    assert flight.settle_doubts.called is (not ready)

@@ -2,7 +2,9 @@
 
 from unittest.mock import Mock
 
-from mapreduce.tasks.calls.window import Window
+from mapreduce.context import task
+from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.calls.window_calls import WindowCall
 from tests.mapreduce.tasks.calls.test_window import NUMBERS
 from tests.mapreduce.tasks.calls.test_window import service as service  # noqa: PLC0414 - a fixture
 
@@ -18,8 +20,9 @@ def test_the_first_retry_is_announced_with_its_row_and_its_error(service, capsys
     assert line.endswith("line 21 (byte 50): ConnectionError: reset")
 
 
-def test_naming_a_failed_row_leaves_the_input_where_it_was():
-    window = Mock()
-    window._input.cursor.return_value = "ahead"
-    Window._tell_error(window, Mock(error=ConnectionError(), cursors=["the failed row"]))
-    assert [one.args for one in window._input.return_to.call_args_list] == [("the failed row",), ("ahead",)]
+def test_naming_a_failed_row_leaves_the_input_where_it_was(monkeypatch):
+    reader = Mock(cursor=lambda: "ahead")
+    monkeypatch.setattr(task, "_input", reader)
+    with WindowCall(0, Tried(0), cursors=["the failed row"]).named():
+        reader.return_to.assert_called_once_with("the failed row")
+    reader.return_to.assert_called_with("ahead")

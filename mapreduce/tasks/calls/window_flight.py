@@ -1,0 +1,367 @@
+"""Takes each call of a window from READ to DONE or FAILED, in any order; `window_calls` has the table.
+
+A READY, RUNNING, PAUSING or DOUBTED call is *in flight*, and at most `in_flight` are. So an outage fails only
+so many rows. If two rows are refused with no success between, no call starts until that wait is over.
+
+Some tries are due for a new process (`retry_rule`), since the old one may hold a dead connection. Here that
+would lose the results behind the row. So such a try stays if it has a *witness*: a call that has begun after
+the failure, and succeeded. At the end of the rows none may come, and it stays if any call has ended since the
+row's first failure, or waits behind it. A function that has never succeeded needs any success before it is
+retried, unless it has a fallback.
+
+Shell: reads the clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from heapq import heappop, heappush
+from itertools import count
+from math import inf
+from time import monotonic
+from typing import TYPE_CHECKING, Any
+
+from mapreduce.fallback_counts import MOST_ROWS
+from mapreduce.tasks.attempts.error_lines import error_line
+from mapreduce.tasks.calls.call_runners import Try
+from mapreduce.tasks.calls.caller import CANNOT_RESTORE, Caller
+from mapreduce.tasks.calls.failed_frames import clear_frames, collect_cycles
+from mapreduce.tasks.calls.fallbacks import GivenUp
+from mapreduce.tasks.calls.holds import HeldCall
+from mapreduce.tasks.calls.inner_calls import CallTimeout
+from mapreduce.tasks.calls.retry_rule import Decision, Then
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot
+from mapreduce.tasks.calls.tries import FailedTry
+from mapreduce.tasks.calls.window_calls import InputPath, Room, State, WindowCall
+from mapreduce.tasks.calls.window_pace import WindowPace
+from mapreduce.tasks.calls.window_reuse import WindowReuse
+from mapreduce.tasks.calls.window_tries import WindowTries
+
+if TYPE_CHECKING:
+    from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
+
+__all__ = ["Flight"]
+
+# Values of `witness_from`.
+_ANY_SUCCESS = -inf  # the function may have a mistake
+_NO_SUCCESS = inf  # only another attempt can make its row again
+
+
+class Flight:
+    """The calls of one function that have begun in one attempt.
+
+    Attributes:
+        count: So many are in flight.
+        fallback: It is None unless the user has given one.
+        skips_errors: `skip:N` drops a row at its first error.
+        repeats: A failed call may be repeated here.
+        pace: It says whether dividing would save time.
+        reuse, tries: They spare calls, and make them.
+        pausing: It is a heap of the PAUSING calls, by the pause's end.
+        doubted, held: These calls are DOUBTED, and HELD.
+        aside: It is a check or a half, which has no turn.
+        is_doomed: A failed call will end the attempt at its turn.
+    """
+
+    def __init__(self, calls: StageCalls, caller: Caller, room: Room) -> None:
+        self.count = 0
+        self.fallback = caller.fallback_of(calls.call)
+        self.skips_errors = calls.is_lenient and self.fallback is None
+        self.repeats = caller.numbering.watches_state or caller.is_declared(calls.call)
+        self.pace = WindowPace(calls.call.in_flight)
+        self.tries = WindowTries(calls, caller, self._take_in, repeats=self.repeats)
+        self.reuse = WindowReuse(calls, caller, room)
+        self.pausing: list[tuple[float, int, WindowCall]] = []
+        self.doubted: list[WindowCall] = []
+        self.held: list[WindowCall] = []
+        self.aside: WindowCall | None = None
+        self.is_doomed = False
+        self._calls = calls  # It has the user's function.
+        self._caller = caller  # It decides about each failure.
+        self._room = room  # Results count against it.
+        self._order = count()  # It breaks ties in the heap.
+        # It is the latest refused call, unless one has succeeded since.
+        self._refused: WindowCall | None = None
+        # They are the latest start and the latest end of a success.
+        self._good_from = self._good_until = -inf
+        self._is_dropping = False  # The calls are being abandoned, so none is retried.
+
+    # -- what the window asks ----------------------------------------------------------------------------
+
+    def begin(self, call: WindowCall, rows: list[Any], path: InputPath) -> None:
+        """A READ call is to give the results of these rows."""
+        call.rows, call.path = rows, path
+        reuse, witnesses = self.reuse, self._caller.witnesses
+        is_trial = witnesses is not None and witnesses.repeated is self._calls.call.function
+        if reuse.cache is not None and not is_trial:  # a stored result would prove nothing
+            call.path = None, reuse.cache.refuse_path
+            try:
+                if not reuse.has_misses(call, self.count):
+                    if reuse.stash and call.state is State.DONE:
+                        reuse.recall(call)  # its rows count as computed
+                    return
+            except Exception as error:
+                self._fail(call, error)
+                return
+        self.count += 1
+        call.state = State.READY
+        if self.fallback is not None and (used_up := self.fallback.take_used_up()):
+            self._give_up(call, GivenUp.after_crash(used_up).call)
+        elif is_trial or not (reuse.stash and reuse.recall(call)):
+            self.tries.add(call)
+        elif call.held is not None:
+            self._hold(call)
+        else:
+            self._finish(call, State.DONE)
+
+    def begin_aside(self, call: WindowCall) -> None:
+        """Give a call one try, without the cache. It is DONE afterwards, with or without an `error`."""
+        self.aside = call
+        self.count += 1
+        self.tries.add(call)
+
+    def end_pauses(self, now: float) -> None:
+        """Go on with the calls whose pause is over."""
+        while self.pausing and self.pausing[0][0] <= now:
+            call = heappop(self.pausing)[2]
+            if not self.tries.running:  # otherwise it would hold up all calls, for each error
+                collect_cycles()
+            if call.held is None:
+                self._doubt(call)
+            else:
+                self._hold(call)
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether no call is left that could be a witness."""
+        return not (self.tries.running or self.tries.ready or self.pausing)
+
+    @property
+    def holds_back(self) -> bool:
+        """Whether a function with a fallback takes no further rows for now."""
+        assert self.fallback is not None
+        if self.aside is not None or self.fallback.is_scouted:
+            return True
+        return bool(self.held or self.pausing) and self.fallback.holds.must_settle
+
+    def drop(self, wait_s: float) -> None:
+        """Abandon all calls. Wait so long for those that run, whose results may go to a cache."""
+        self._is_dropping = True
+        self.tries.stop(wait_s, wants_results=self.reuse.cache is not None)
+        for calls in (self.pausing, self.doubted, self.held, self.reuse.sharing):
+            calls.clear()
+        self.count = len(self.tries.running)
+        self._is_dropping = self.is_doomed = False
+
+    # -- ending ------------------------------------------------------------------------------------------
+
+    def _take_in(self, call: WindowCall, one: Try, error: BaseException | None) -> None:
+        if call is self.aside:
+            call.error = error
+            self._finish(call, State.DONE)
+        elif error is None:
+            self._returned(call, one)
+        else:
+            self._raised(call, error, is_overdue=one.is_cancelled)
+
+    def _returned(self, call: WindowCall, one: Try) -> None:
+        if call.lookup is None:
+            self._room.weigh(call, [held.row if type(held) is RowSnapshot else held for held in one.results])
+        else:
+            try:
+                self.reuse.store(call.lookup, one)
+            except Exception as error:
+                self._fail(call, error)
+                return
+            self._room.weigh(call, one.results)
+        snapshot, call.snapshot, self._refused = call.snapshot, None, None
+        self._finish(call, State.DONE)
+        self._caller.note_slow()  # ready results look quick to the tape
+        self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
+        self.pace.returned(one.began_at, self._good_until, len(call.read))
+        if self.fallback is not None and snapshot is not None:
+            self.fallback.holds.succeeded(one.began_at, self._good_until, snapshot, call.path[0])
+            if self.held:
+                self._release_held()
+        if self.doubted:
+            doubted, self.doubted = self.doubted, []
+            for other in doubted:
+                self._doubt(other)
+
+    def _fail(self, call: WindowCall, error: BaseException, *, ends_attempt: bool = False) -> None:
+        call.error = error
+        if self._calls.is_lenient and (ends_attempt or self.fallback is not None):
+            vars(error)["ends_attempt"] = True  # see `lenient_results`
+        self.is_doomed |= ends_attempt or not self.skips_errors
+        self._finish(call, State.FAILED)
+
+    def _finish(self, call: WindowCall, state: State) -> None:
+        is_in_flight = call.state is not State.READ
+        call.state = state
+        if not is_in_flight:
+            return
+        self.count -= 1
+        for other in self.reuse.sharers(call):
+            other.state = State.READ
+            self.begin(other, other.rows, other.path)
+
+    # -- failures ----------------------------------------------------------------------------------------
+
+    def _raised(self, call: WindowCall, error: BaseException, *, is_overdue: bool) -> None:
+        caller, now = self._caller, monotonic()
+        may_repeat = self.repeats and caller.tries.most > 0 and caller.may_repeat(error)
+        if self._is_dropping or not may_repeat or (self.skips_errors and not is_overdue):
+            self._fail(call, error, ends_attempt=is_overdue)
+            return
+        is_new = call.first_failed_at == inf
+        call.first_failed_at = min(call.first_failed_at, now)
+        decision = call.decision = self._decided(call, error)
+        then = decision.then
+        if then in (Then.HOLD, Then.FALL_BACK):
+            self._failed_for_fallback(call, error, decision)
+            return
+        is_resumable = caller.numbering.is_resumable
+        is_last = then is Then.NEW_PROCESS and not is_resumable
+        if is_last or then is Then.FAIL or decision.tries >= caller.tries.most:
+            is_skipped = self.skips_errors and is_resumable and caller.tries.most > 1
+            self._fail(call, error, ends_attempt=is_last or (is_overdue and not is_skipped))
+            return
+        if then is Then.WAIT:
+            if is_new and self._refused is not None:
+                self.tries.closed_until = max(self.tries.closed_until, now + decision.pause_s)
+            self._refused = call
+        needs = {Then.MAKE_AGAIN: _NO_SUCCESS, Then.FAIL_TASK: _ANY_SUCCESS, Then.NEW_PROCESS: now}
+        call.witness_from = needs.get(then)
+        self.tries.owes_witness |= then is Then.NEW_PROCESS
+        self._pause(call, error, now + decision.pause_s)
+        clear_frames(error)
+        if then not in (Then.WAIT, Then.FAIL_TASK):
+            self._tell_error(call)
+
+    def _decided(self, call: WindowCall, error: BaseException) -> Decision:
+        assert call.snapshot is not None
+        caller = self._caller
+        is_resumable = caller.numbering.is_resumable
+        if not call.snapshot.is_complete:
+            caller.why_repeats = CANNOT_RESTORE
+            if self.fallback is not None and isinstance(error, Exception) and not is_resumable:
+                # The tries of its task stand in for its own.
+                call.tried.failures = max(call.tried.failures, caller.tries.attempt - 1)
+        known = FailedTry(
+            call.number,
+            call.snapshot.is_complete,
+            is_process_cleared=is_resumable or self._good_from > call.first_failed_at,
+            has_fallback=self.fallback is not None,
+        )
+        if self.fallback is None:
+            return caller.decided(error, call.tried, known)
+        missing = () if call.lookup is None else call.lookup.missing
+        return self.fallback.decided(error, call.tried, known, missing, behind=MOST_ROWS)
+
+    def _pause(self, call: WindowCall, error: BaseException, until: float) -> None:
+        call.error, call.state = error, State.PAUSING
+        heappush(self.pausing, (until, next(self._order), call))
+
+    def _tell_error(self, call: WindowCall) -> None:
+        assert call.error is not None
+        with call.named():
+            self._caller.tell_retry(error_line(call.error))
+
+    def _doubt(self, call: WindowCall) -> None:
+        if call.witness_from is None or self._good_from > call.witness_from:
+            self._retry(call)
+        else:
+            call.state = State.DOUBTED
+            self.doubted.append(call)
+
+    def _retry(self, call: WindowCall) -> None:
+        if call.witness_from == _ANY_SUCCESS:
+            self._tell_error(call)
+        call.error = call.decision = call.held = None
+        self.tries.add(call)
+
+    def settle_doubts(self, *, has_last_results: bool) -> None:
+        """No witness can come. But the process works if a call has returned since all these failed.
+
+        Args:
+            has_last_results: The rows have ended, and DONE calls wait for their turn.
+        """
+        doubted, self.doubted = self.doubted, []
+        may_stay = all(self._may_stay(call, has_last_results=has_last_results) for call in doubted)
+        for call in doubted:
+            if may_stay:
+                self._retry(call)
+            else:
+                assert call.error is not None
+                self._fail(call, call.error, ends_attempt=True)
+
+    def _may_stay(self, call: WindowCall, *, has_last_results: bool) -> bool:
+        if call.witness_from in (_NO_SUCCESS, _ANY_SUCCESS):
+            return False
+        if call.first_failed_at < self._good_until:
+            return True
+        # Only a new process can give the evidence against a call that hangs.
+        return has_last_results and type(call.error) is not CallTimeout
+
+    # -- with a fallback ---------------------------------------------------------------------------------
+
+    def _failed_for_fallback(self, call: WindowCall, error: BaseException, decision: Decision) -> None:
+        assert self.fallback is not None
+        assert call.snapshot is not None
+        holds, cache = self.fallback.holds, self.reuse.cache
+        clear_frames(error)
+        with call.named():
+            held = holds.failed(error, call.tried, call.snapshot, self.reuse.number_of(call))
+        is_halved = cache and call.lookup and cache.halves(call.lookup.missing, error)
+        if decision.then is Then.FALL_BACK or is_halved:
+            self._give_up(call, held)
+            return
+        call.held = holds.hold(held)
+        self.tries.owes_witness = True
+        self._pause(call, error, monotonic() + decision.pause_s)
+
+    def _give_up(self, call: WindowCall, held: HeldCall) -> None:
+        call.held, call.error, call.tried = held, held.error, held.tried
+        call.decision = Decision(Then.FALL_BACK, call.tried.failures)
+        self._finish(call, State.FAILED)
+
+    def _hold(self, call: WindowCall) -> None:
+        assert self.fallback is not None
+        assert call.held is not None
+        if self.fallback.is_scouted or not self.fallback.holds.is_released(call.held):
+            call.state = State.HELD
+            self.count -= 1
+            self.held.append(call)
+        elif call.held.has_last_try:
+            call.tried = call.held.tried
+            self._retry(call)
+        else:
+            self._give_up(call, call.held)
+
+    def hold_again(self, call: WindowCall) -> None:
+        """A call that is not in flight goes on if it has a witness by now, and else waits for one."""
+        self.count += 1
+        self._hold(call)
+
+    def _release_held(self) -> None:
+        held, self.held = self.held, []
+        self.count += len(held)
+        for call in held:
+            self._hold(call)
+
+    def settle_held(self, may_wait: Callable[[], bool] | None) -> None:
+        """No witness can come for the HELD calls; see `Holds.settle`."""
+        assert self.fallback is not None
+        held = [call.held for call in self.held if call.held is not None]
+        self.tries.mark_idle(0.0)
+        self.fallback.holds.settle(held, may_wait=may_wait)
+        self._release_held()
+
+    def stash_held(self, call: WindowCall) -> None:
+        """Leave a HELD call to another attempt."""
+        assert self.fallback is not None
+        assert call.held is not None
+        self.held.remove(call)
+        self.count += 1
+        self._finish(call, State.FAILED)
+        self.fallback.holds.stash_call(call.held)
