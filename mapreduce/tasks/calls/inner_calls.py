@@ -234,7 +234,7 @@ class InnerCall:
     def _stash(self, snapshot: RowSnapshot, finished: Finished) -> None:
         assert self.fallback is not None
         if snapshot.is_complete:
-            self.fallback.holds.stash.add(key_of(self._caller.number, snapshot.copy()), finished)
+            self.fallback.holds.stash.add(key_of(self._caller.number, snapshot.copy()), finished, finished)
 
     def _tried_once(self, argument: Any) -> list[Any]:
         result = self._function(argument)

@@ -107,7 +107,7 @@ class WindowReuse:
         is_stored = call.lookup is not None
         results = one.results if is_stored else released(one.results)
         finished = Finished(results, dict(one.counters), one.listed)
-        return self.stash.add(self._key_of(call, is_stored=is_stored), finished)
+        return self.stash.add(self._key_of(call, is_stored=is_stored), finished, one)
 
     def stash_finished(self, calls: Iterable[WindowCall]) -> bool:
         """The same for all of these calls that are over. Return whether none is lost."""
