@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from queue import SimpleQueue
 from typing import TYPE_CHECKING, Any
 
@@ -38,6 +38,8 @@ __all__ = ["Loop", "Threads", "Try", "loop_of_process", "own_contexts", "threads
 STACKS_FRACTION = 0.25
 LEAST_STACK_BYTES = 512 << 10  # JSON nested to Python's recursion limit still fits
 MOST_STACK_BYTES = 8 << 20
+
+_new_counter: Any = partial(Counter.__new__, Counter)  # `Counter()` runs two functions in Python
 
 
 @dataclass(eq=False, slots=True)
@@ -63,7 +65,7 @@ class Try:
     input_path: str | None = ""
     part_path: Callable[[], str] = str
     began_at: float = 0.0
-    counters: Counter[str] = field(default_factory=Counter)
+    counters: Counter[str] = field(default_factory=_new_counter)
     listed: list[str] = field(default_factory=list)
     results: Any = None
     error: BaseException | None = None

@@ -82,6 +82,8 @@ class RateLimiter:
 
     def start(self, now: float) -> float:
         """Return 0 if a call may start now, and count it as started. Else return when to ask again, in s."""
+        if not (self._share_s or self._job_s):
+            return 0.0
         with self._lock:
             wait_s = self._start_at - now
             if wait_s <= 0 and self._job_s:

@@ -144,6 +144,8 @@ class RowSnapshot:
 
     def copy(self, changing: Container[int] = ()) -> Any:
         """Return the row as it was. The objects with these ids count as changed, since they will be."""
+        if not self._noted:
+            return self.row
         self._changing = changing
         return self._copy_of(self.row, {})
 

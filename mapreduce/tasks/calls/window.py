@@ -174,7 +174,7 @@ class Window:
         if self._limit is not None or self._rows is None:
             return 0.0
         now = monotonic()
-        begun = sum(len(call.read) for call in self._waiting)
+        begun = self._next_number - self._waiting[0].number if self._waiting else 0
         oldest_at = next((one.began_at for one in self._flight.tries.running), now)
         return self.pace.saved_s(rows - begun, now - oldest_at)
 
@@ -196,9 +196,10 @@ class Window:
         while True:
             tries.collect(wait_s)
             now = monotonic()
-            flight.end_pauses(now)
+            if flight.pausing:
+                flight.end_pauses(now)
             self._read_ahead(call)
-            wait_s = min(tries.start(call), tries.cancel_overdue(now))
+            wait_s = min(tries.start(call) if tries.ready else inf, tries.cancel_overdue(now))
             if flight.doubted and flight.is_quiet:
                 is_at_end = self._rows is None
                 flight.settle_doubts(has_last_results=is_at_end and any(map(_is_done, self._waiting)))
@@ -225,10 +226,11 @@ class Window:
         flight.settle_held(partial(flight.reuse.stash_finished, self._waiting) if is_at_end else None)
 
     def _results(self, call: WindowCall) -> Iterable[Any]:
-        self._count_failures(call)
+        if call.tried.failures:
+            self._count_failures(call)
         if call.decision is not None and call.decision.then is Then.FALL_BACK:
             return self._fall_back(call)
-        if call.last is not None:
+        if call.last is not None and (call.last.counters or call.last.listed):
             _count(call.last)
         if call.error is not None:
             decision = call.decision

@@ -176,7 +176,8 @@ class Flight:
             self._room.weigh(call, one.results)
         snapshot, call.snapshot, self._refused = call.snapshot, None, None
         self._finish(call, State.DONE)
-        self._caller.note_slow()  # ready results look quick to the tape
+        if self._good_until == -inf:
+            self._caller.note_slow()  # ready results look quick to the tape
         self._good_from, self._good_until = max(self._good_from, one.began_at), monotonic()
         self.pace.returned(one.began_at, self._good_until, len(call.read))
         if self.fallback is not None and snapshot is not None:
@@ -201,7 +202,9 @@ class Flight:
         if not is_in_flight:
             return
         self.count -= 1
-        for other in self.reuse.sharers(call):
+        if call.lookup is None:
+            return
+        for other in self.reuse.sharers(call.lookup):
             other.state = State.READ
             self.begin(other, other.rows, other.path)
 

@@ -67,11 +67,9 @@ class WindowReuse:
         assert self.cache is not None
         one.results = self.cache.store(lookup.missing, iter(released(one.results)), one.listed)
 
-    def sharers(self, call: WindowCall) -> list[WindowCall]:
-        """A call is over. Return those that have waited for its rows."""
-        if call.lookup is None:
-            return []
-        return [other for key in call.lookup.missing for other in self.sharing.pop(key, ())]
+    def sharers(self, lookup: Lookup) -> list[WindowCall]:
+        """The call for these misses is over. Return those that have waited for its rows."""
+        return [other for key in lookup.missing for other in self.sharing.pop(key, ())]
 
     # -- the stash ---------------------------------------------------------------------------------------
 

@@ -92,8 +92,11 @@ class WindowTries:
             call = self.ready[0][2]
             self._calls.prepare()
             now = monotonic()
-            if closed_s := max(0.0, self.closed_until - now) or self._limiter.start(now):
-                wait_s = closed_s
+            if now < self.closed_until:
+                wait_s = self.closed_until - now
+                break
+            if limited_s := self._limiter.start(now):
+                wait_s = limited_s
                 break
             heappop(self.ready)
             call.state = State.RUNNING
@@ -146,6 +149,8 @@ class WindowTries:
 
     def cancel_overdue(self, now: float) -> float:
         """Return when the next try is due, in s."""
+        if not self._cancels:
+            return inf
         for one, call in self.running.items():
             if one not in self._cancelled:
                 if not self._may_cancel(call):

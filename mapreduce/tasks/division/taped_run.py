@@ -263,7 +263,7 @@ class TapedRun(Numbering, ABC):
         return tried
 
     def tried_ahead(self, function: int, number: int) -> Tried:  # noqa: ARG002
-        """See `Numbering`. A row that has ended an attempt begins only at its turn, and is told then."""
+        """See `Numbering`. A row that has ended an attempt is not read ahead, and is told later."""
         return Tried(number)
 
     def row_of(self, number: int) -> int:
