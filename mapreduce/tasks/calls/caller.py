@@ -41,7 +41,6 @@ from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
     from mapreduce.tasks.calls.fallbacks import Fallback
-    from mapreduce.tasks.calls.holds import HeldCall
     from mapreduce.tasks.calls.inner_calls import InnerCall
     from mapreduce.tasks.calls.scouting import Scout
     from mapreduce.tasks.calls.stash import Stash
@@ -532,8 +531,9 @@ class Caller:
     def end_held(
         self,
         hold: Hold,
-        call: HeldCall,
+        error: BaseException,
         *,
+        position: str,
         function: int,
         rows: int,
         outages: int,
@@ -543,7 +543,7 @@ class Caller:
     ) -> NoReturn:
         """End the attempt with a held call's error. The other arguments are for its `FailedCall`."""
         if not self.setup.may_hold:
-            self.fail_job("rows that had worked fail too", call.error)
+            self.fail_job("rows that had worked fail too", error)
         self._failed_call = FailedCall(
             self.row or 0,
             outages,
@@ -555,15 +555,13 @@ class Caller:
             is_once=is_once,
             is_in_groups=is_in_groups,
         )
-        self.held_at = call.position
+        self.held_at = position
         if outages and hold is not Hold.STALE:
             self._wait_s = scaled(outage_pause_s(outages))
             if self.is_first_with("outage"):
-                _say(
-                    f"step {task.step!r} waits, since rows that had worked fail too: {error_line(call.error)}"
-                )
-        vars(call.error)["ends_attempt"] = True  # see `lenient_results`
-        raise call.error
+                _say(f"step {task.step!r} waits, since rows that had worked fail too: {error_line(error)}")
+        vars(error)["ends_attempt"] = True  # see `lenient_results`
+        raise error
 
     def fail_job(self, problem: str, cause: BaseException) -> NoReturn:
         """Raise what no other attempt follows."""

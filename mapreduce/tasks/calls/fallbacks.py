@@ -90,7 +90,7 @@ class Fallback:
             behind: With so many held calls, a failure is taken for an outage until a witness comes.
         """
         evidence, cache = self.holds.evidence, self.holds.cache
-        if cache is not None and missing and not (self.is_scouted or tried.is_witnessed):
+        if cache is not None and missing and not (self.is_scouted or tried.is_witnessed or evidence.outages):
             tried.is_witnessed = cache.has_fallen_back(missing)
         is_behind_held = evidence.held_calls >= min(behind, evidence.check_at) or evidence.outages > 0
         known = known._replace(is_behind_held=is_behind_held or self.is_scouted)

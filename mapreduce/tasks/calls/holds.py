@@ -18,7 +18,7 @@ the cache notes them as fallen back              likewise
 fewer than ten are, and rows follow              the next rows are called; ten doubles with each good check
 no row has worked here, and fewer than 50 are    likewise
 the rows have ended, and the step has at most    they get their last try
-ten in all
+ten in all, and the account is not refused
 no row has worked on this machine                the attempt ends, and `scouting` seeks a row that works
 the rows have ended, and other tasks have rows   the attempt ends, and waits for a witness in its process
 all rows of the step have ended, and a call has  up to ten rows of a process get their last try
@@ -102,7 +102,7 @@ class HeldCall:
         tried: It has been through this.
         error: Its latest try has raised it.
         rows: It has so many rows.
-        position: It says where they come from.
+        cursor: The reader was there at the last of them.
         key: The stash knows it by this.
         is_restored: Its rows are as they were, so it can be repeated.
         has_last_try: It is tried once more when it has a witness.
@@ -112,7 +112,7 @@ class HeldCall:
     tried: Tried
     error: BaseException
     rows: int = 1
-    position: str = ""
+    cursor: Any = None
     key: Key | None = None
     is_restored: bool = False
     has_last_try: bool = False
@@ -216,7 +216,7 @@ class Holds:
             is_after_outage or (most > 1 and not tried.answer.refuses_row)
         )
         rows = argument.restored()
-        call = HeldCall(tried, error, self.rows_in(rows), self._caller.position())
+        call = HeldCall(tried, error, self.rows_in(rows), task._input.cursor(is_frozen=True))
         call.is_restored, call.has_last_try = argument.is_complete, has_last_try
         if argument.is_complete:
             call.key = key_of(number, rows)
@@ -238,7 +238,7 @@ class Holds:
         entry = self.stash.take(key)
         if entry is None or type(entry) is Finished:
             return entry
-        call: HeldCall = replace(entry[0], key=key)
+        call: HeldCall = replace(entry[0], key=key, cursor=task._input.cursor(is_frozen=True))
         pickled = entry[1]
         error = self._process.errors.pop(key, None) if call.process == os.getpid() else None
         error = error or (pickled and opened(pickled))
@@ -372,7 +372,7 @@ class Holds:
         if len(errors) > MOST_ERRORS:
             del errors[next(iter(errors))]
         self._process.is_awaited = True
-        stand_in = replace(call, error=TaskFailed(error_line(call.error)))
+        stand_in = replace(call, error=TaskFailed(error_line(call.error)), cursor=None)
         return self.stash.add(call.key, (stand_in, pickle_of_error(call.error)), call.tried)
 
     # -- witnesses ---------------------------------------------------------------------------------------
@@ -406,6 +406,8 @@ class Holds:
                 return False
         elif told is not Hold.EXCUSED:
             return False
+        elif not self.evidence.has_worked and all(call.tried.answer.refuses_account for call in calls):
+            return False  # a trial of five rows must show that its key has expired
         for call in calls:
             call.tried.is_excused = True
         return True
@@ -487,9 +489,7 @@ class Holds:
                 return
             self._doubted_at = monotonic()
             self._files.write(f"doubted.{self._name}", self._doubted_at)
-            failed = HeldCall(
-                Tried(0, answer=answer_in(error, unix_time())), error, position=calls[0].position
-            )
+            failed = HeldCall(Tried(0, answer=answer_in(error, unix_time())), error, cursor=calls[0].cursor)
             outages += 1
             worth_s -= (pause_s := scaled(outage_pause_s(outages + 1)))
             if worth_s < 0 or failed.tried.answer.refuses_account or self._keeps_results():
@@ -498,13 +498,15 @@ class Holds:
 
     def _end_in_outage(self, call: HeldCall) -> NoReturn:
         evidence = self.evidence
+        # The engine counts them. An attempt that was granted before it knew must not pause: others may work.
+        outages = self._caller.outages
         if evidence.has_worked and not self._process.is_stale:  # inline, it is not replaced
             self._process.is_stale = True
             evidence.doubt(1)
-            self._end(Hold.STALE, [call], outages=evidence.outages)
+            self._end(Hold.STALE, [call], outages=max(1, outages))
         evidence.doubt(evidence.outages + 1)
         hold = Hold.REFUSED if call.tried.answer.refuses_account else Hold.OUTAGE
-        self._end(hold, [call], outages=evidence.outages)
+        self._end(hold, [call], outages=outages + 1)
 
     def _end(self, hold: Hold, calls: Sequence[HeldCall], outages: int = 0) -> NoReturn:
         for call in () if outages else calls:
@@ -513,7 +515,8 @@ class Holds:
         rows = max(sum(call.rows for call in calls), self.rows_read)
         self._caller.end_held(
             hold,
-            calls[-1],
+            calls[-1].error,
+            position=self._position_of(calls[-1]),
             function=self._index,
             rows=rows,
             outages=outages,
@@ -521,6 +524,14 @@ class Holds:
             is_once=self._is_once,
             is_in_groups=self._is_in_groups,
         )
+
+    def _position_of(self, call: HeldCall) -> str:
+        """Only a message needs this, and finding a line's number can take milliseconds."""
+        cursor = task._input.cursor()
+        task._input.return_to(call.cursor or cursor)
+        position = self._caller.position()
+        task._input.return_to(cursor)
+        return position
 
     @property
     def _may_end(self) -> bool:
