@@ -400,7 +400,8 @@ class Taping:
             self._note_skipped(reason)
 
     def _enter(self) -> None:
-        if type(task.counters) is not Counter or task.counters:
+        counters = task.counters  # above a window, each reading is a call
+        if type(counters) is not Counter or counters:
             try:
                 self.counters.enter(readable_counters())
             except (TypeError, AttributeError) as error:  # the attempt's end says that these are no counts
@@ -423,7 +424,8 @@ class Taping:
             pace.function_s += took_s
         else:
             pace.function_s += pace.stalls.inside(took_s)
-        if type(task.counters) is not Counter or task.counters or self.counters.seen[0]:
+        counters = task.counters
+        if type(counters) is not Counter or counters or self.counters.seen[0]:
             counts = readable_counters()
             self.counters.leave(counts)
             self._values_s += COUNTER_COST_S * len(counts)
