@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from inspect import isasyncgen
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
 from mapreduce.errors import InputError
@@ -26,11 +26,15 @@ from mapreduce.tasks.calls.row_snapshots import RowSnapshot, held
 from mapreduce.tasks.calls.window import Window
 from mapreduce.tasks.division.task_functions import Transform
 
+if TYPE_CHECKING:
+    from mapreduce.tasks.caching.cached_calls import CachedCalls
+    from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
+
 __all__ = ["StageCalls", "overlapped_rows", "overlapping"]
 
 
 class StageCalls:
-    """Makes the calls of a stage for a `Window`. Each takes a list of rows, and returns a list.
+    """Makes the calls of a stage for a `Window`; see `OverlappingFunction`.
 
     Args:
         before: With `skip:N` the window holds records, and this gives the stage's rows for one of them.
@@ -47,13 +51,13 @@ class StageCalls:
         self._function: Callable[[Any], Any] | None = None
 
     def next_rows(self, rows: Iterator[Any]) -> list[Any]:
-        """Read the rows of one call."""
+        """See `OverlappingFunction`."""
         if self.takes_batches and not self.stage.size:
             return list(next_chunk(rows, BATCH_ROWS))
         return list(islice(rows, self.stage.size or 1))
 
     def expected_rows(self, rows: list[Any]) -> list[Any] | None:
-        """Return what the stage will get when these rows have their turn; None unless that is one call."""
+        """See `OverlappingFunction`."""
         if self._before is not None:
             if isinstance(rows[0], InputError):  # it stands for a record that cannot be read
                 return None
@@ -71,17 +75,25 @@ class StageCalls:
         return list(as_csv_rows(iter(rows))) if self.stage.takes_csv_rows else rows
 
     def prepare(self) -> None:
-        """Build the function's class, if this process has not yet."""
+        """See `OverlappingFunction`."""
         if self._function is None:
             if self.call.overlap == "async":
                 self._build_on_loop()
             self._function = self.stage.prepared()
 
     def work(self, rows: list[Any]) -> Callable[[], Any]:
-        """Return the work of a `Try`, after `prepare`."""
+        """See `OverlappingFunction`."""
         assert self._function is not None
         make = self._awaited if self.call.overlap == "async" else self._called
         return partial(make, self._function, rows if self.takes_batches else rows[0])
+
+    def open_cache(self) -> CachedCalls | None:
+        """See `OverlappingFunction`."""
+        return self.stage.open_cache()
+
+    def fallen_back(self, fallback: Fallback, rows: list[Any], given_up: GivenUp) -> Iterable[Any]:
+        """See `OverlappingFunction`."""
+        return self.stage.fallen_back(fallback, rows, given_up)
 
     def _build_on_loop(self) -> None:
         """A client that `__init__` builds belongs to the loop that is running then."""

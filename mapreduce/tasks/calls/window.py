@@ -60,7 +60,7 @@ from mapreduce.tasks.calls.window_flight import Flight
 from mapreduce.tasks.starting.memory_limit import waiting_room_bytes
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
+    from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
 __all__ = ["Window"]
 
@@ -86,7 +86,7 @@ class Window:
         pace: It says whether dividing would save time.
     """
 
-    def __init__(self, calls: StageCalls, caller: Caller, limit: int | None = None) -> None:
+    def __init__(self, calls: OverlappingFunction, caller: Caller, limit: int | None = None) -> None:
         self.calls = calls
         self.finished_ahead = 0
         self._caller = caller  # It numbers the calls, and counts their retries.
@@ -263,7 +263,7 @@ class Window:
         given_up = GivenUp(call.held)
         if cache is not None and call.lookup is not None:
             return cache.given_up(call.lookup, given_up)
-        return self.calls.stage.fallen_back(fallback, call.rows, given_up)
+        return self.calls.fallen_back(fallback, call.rows, given_up)
 
     def _scouted(self, call: WindowCall) -> Iterable[Any]:
         if call.state is State.HELD:

@@ -38,7 +38,7 @@ from mapreduce.tasks.calls.window_reuse import WindowReuse
 from mapreduce.tasks.calls.window_tries import WindowTries
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
+    from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
 __all__ = ["Flight"]
 
@@ -63,7 +63,7 @@ class Flight:
         is_doomed: A failed call will end the attempt at its turn.
     """
 
-    def __init__(self, calls: StageCalls, caller: Caller, room: Room) -> None:
+    def __init__(self, calls: OverlappingFunction, caller: Caller, room: Room) -> None:
         self.count = 0
         self.fallback = caller.fallback_of(calls.call)
         self.skips_errors = calls.is_lenient and self.fallback is None

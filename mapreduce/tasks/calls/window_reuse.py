@@ -17,9 +17,9 @@ from mapreduce.tasks.calls.stash import Finished, Key, key_of
 from mapreduce.tasks.calls.window_calls import Room, State, WindowCall
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
     from mapreduce.tasks.caching.cached_calls import Lookup
     from mapreduce.tasks.calls.caller import Caller
+    from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
 __all__ = ["WindowReuse"]
 
@@ -33,10 +33,10 @@ class WindowReuse:
         sharing: It has the SHARING calls, by each key of the cache that another call is computing.
     """
 
-    def __init__(self, calls: StageCalls, caller: Caller, room: Room) -> None:
+    def __init__(self, calls: OverlappingFunction, caller: Caller, room: Room) -> None:
         self._fallback = caller.fallback_of(calls.call)  # It is None unless the user has given one.
         self.stash = caller.stash_of(caller.index_of(calls.call))
-        self.cache = calls.stage.open_cache()
+        self.cache = calls.open_cache()
         self.sharing: dict[bytes, list[WindowCall]] = {}
         self._caller = caller  # It numbers the calls.
         self._takes_batches = calls.takes_batches  # A call may have several rows.

@@ -27,8 +27,8 @@ from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.calls.window_calls import State, WindowCall
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
     from mapreduce.tasks.calls.caller import Caller
+    from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
 __all__ = ["WindowTries"]
 
@@ -55,7 +55,7 @@ class WindowTries:
 
     def __init__(
         self,
-        calls: StageCalls,
+        calls: OverlappingFunction,
         caller: Caller,
         take_in: Callable[[WindowCall, Try, BaseException | None], None],
         *,

@@ -22,7 +22,7 @@ from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.overlapped_stages import StageCalls
+    from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
 __all__ = [
     "RowFunction",
@@ -83,7 +83,7 @@ class RowFunction(NamedTuple):
     ends_in_plain_text: bool = False
     is_cached: bool = False
     stored: Callable[[], StoredResults | None] | None = None
-    overlapped: Callable[[], StageCalls] | None = None
+    overlapped: Callable[[], OverlappingFunction] | None = None
 
 
 class TaskFunction(NamedTuple):
