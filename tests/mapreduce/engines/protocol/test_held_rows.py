@@ -377,6 +377,19 @@ def test_nor_does_a_function_that_only_ten_rows_of_many_have_reached(rows, told)
     assert stage.told(0) is told
 
 
+@pytest.mark.parametrize("has_worked", [False, True])
+def test_unless_it_has_worked_somewhere_or_some_of_them_have_missed_an_advance(has_worked):
+    stage = Stage(3)
+    stage.end(0, Hold.UNPROVEN)
+    stage.finish(2, has_worked=has_worked)
+    stage.end(0, Hold.UNPROVEN)
+    if not has_worked:
+        stage.tape(has_worked=False)
+    stage.end(1, Hold.UNPROVEN)
+    stage.go_on()
+    assert stage.told(0) is stage.told(1) is Hold.LAST
+
+
 def test_the_rows_that_a_scout_has_counted_stay_counted():
     stage = Stage(1)
     stage.end(0, Hold.UNSCOUTED)

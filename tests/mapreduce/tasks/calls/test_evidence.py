@@ -28,7 +28,15 @@ def test_a_check_that_was_not_due_makes_the_next_no_rarer():
     evidence = Evidence()
     evidence.held(1)
     evidence.checked(0, 1)
-    assert calls_until_check(evidence) == 10
+    assert (evidence.worked_from, evidence.worked_until, calls_until_check(evidence)) == (0, 1, 10)
+
+
+def test_one_that_has_shown_nothing_is_put_off_until_twice_as_many_are_held():
+    evidence, calls = Evidence(), []
+    for _ in range(3):
+        calls.append(calls_until_check(evidence))
+        evidence.put_off_check()
+    assert calls == [10, 10, 20]
 
 
 def test_a_batch_is_one_call_but_all_its_rows_count_towards_50():

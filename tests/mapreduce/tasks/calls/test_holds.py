@@ -5,7 +5,7 @@ import threading
 import pytest
 import ringreduce as rr
 
-from mapreduce.fragments import Hold
+from mapreduce.fragments import Hold, RestRequest
 from mapreduce.tasks.calls import holding
 from mapreduce.tasks.calls.evidence import Evidence
 from tests.mapreduce.tasks.calls import held_scenes
@@ -308,6 +308,17 @@ def test_a_scout_reads_on_behind_a_row_that_a_filter_drops(either):
     assert either.mapped(rows, among(1200)).collect() == [*[None] * 60, *range(1200, 2000, 20)]
 
 
+def test_a_scout_of_a_fragment_begins_behind_its_held_rows(service):
+    def fetch(line):
+        service.scene.now += 0.1
+        return int(line)
+
+    service.scene.request = RestRequest(room_bytes=1 << 30, bytes_per_s=1 << 30)
+    rows = service.file(400).map(fetch, divisible=True).filter(lambda row: row >= 100, divisible=True)
+    assert service.mapped(rows, among(100, 160)).collect() == [*[None] * 60, *range(160, 400)]
+    assert service.called[:54] == [*range(100, 153), 154]
+
+
 def test_a_scout_passes_nothing_to_the_next_function(service):
     passed = []
     service.mapped(items(52), among(50)).map(passed.append, divisible=True).count()
@@ -508,6 +519,12 @@ def test_a_bad_row_of_such_a_process_falls_back_once_it_has_failed_in_one_that_w
     assert [call.process for call in service.calls if call.rows == (2,)] == [2, 1]
 
 
+def test_as_the_last_row_of_the_step_it_needs_no_further_witness_there(service):
+    service.worker_of = lambda task, earlier: "b" if (task, earlier) == (11, 0) else "a"
+    assert service.fallen(items(12, 1), among(11, 12)) == [11]
+    assert service.called == [*range(12), 11]
+
+
 def test_a_witness_in_its_own_process_counts_wherever_the_row_goes_on(service):
     service.worker_of = lambda _task, earlier: "b" if earlier else "a"
     assert service.fallen(items(12, 1), among(2, 3)) == [2]
@@ -600,6 +617,13 @@ def test_an_attempt_that_ends_keeps_the_calls_that_have_finished_behind_its_turn
     assert sorted(call.rows[0] for call in threaded.calls if call.has_worked) == [
         row for row in results if row is not None
     ]
+
+
+def test_and_those_that_have_failed_for_good(threaded):
+    bad = among(11, 14)
+    threaded.mapped(rr.items(["0", "12", "13", "1"], per_task=4), bad, cache="c").collect()
+    assert threaded.fallen(threaded.file(14), bad, cache="c") == [11, 12, 13]
+    assert (threaded.endings, threaded.called) == ([Hold.WAITS], list(range(2, 14)))
 
 
 def test_a_call_that_began_before_the_failure_is_no_witness(threaded, monkeypatch):
