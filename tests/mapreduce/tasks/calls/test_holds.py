@@ -206,6 +206,13 @@ def test_a_stored_row_is_checked_and_after_that_the_cache_knows_the_bad_ones(eit
     assert either.called == [10, 11, 12]
 
 
+def test_its_note_does_not_count_in_an_outage(service):
+    service.mapped(rr.items([0, 1, 12, 2], per_task=4), among(12, 13), cache="c").collect()
+
+    rows = rr.items([0, *range(20, 30), 12], per_task=1)
+    assert None not in service.mapped(rows, service.down(0, 30), cache="c").collect()
+
+
 def test_it_does_not_note_rows_that_have_needed_no_evidence(service):
     assert service.fallen(items(3), always, cache="c") == [0, 1, 2]
     service.mapped(rr.items(range(3, 14), per_task=11), never, cache="c").collect()
@@ -259,6 +266,12 @@ def test_only_a_step_with_at_most_ten_rows_needs_no_evidence(either, per_task):
     assert sorted(either.called) == list(range(10))
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
         either.fallen(items(11, per_task), always)
+
+
+@pytest.mark.parametrize("status", [401, 402])
+def test_but_it_fails_if_all_of_them_refuse_the_account(service, status):
+    with pytest.raises(rr.TaskFailed, match=f"status {status}"):
+        service.fallen(items(3), always, status)
 
 
 def test_the_rows_of_such_a_step_still_get_their_last_try(service):
@@ -432,10 +445,21 @@ def test_rows_that_have_failed_meanwhile_have_used_no_try(service):
 def test_after_two_minutes_the_job_fails_with_the_service_s_last_error(service, capsys):
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE) as failed:
         service.fallen(service.file(30), service.down(5))
-    assert last_line(failed).endswith(f"status 404 for {service.called[-1]}")
+    assert last_line(failed).split(";")[0].endswith(f"status 404 for {service.called[-1]}")
     assert sum(service.scene.pauses) == 120
     assert service.process == 4
     assert capsys.readouterr().err.count("waits, since rows that had worked fail too") == 1
+
+
+def test_many_tasks_make_that_no_longer(service):
+    with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
+        service.fallen(items(40, 1), service.down(2))
+    assert sum(service.scene.pauses) == 120
+
+
+def test_the_warning_names_the_held_row_although_the_reader_has_gone_on(either, capsys):
+    assert either.fallen(either.file(12), among(3, 6)) == [3, 4, 5]
+    assert "line 4 (byte 6), and gives the row" in capsys.readouterr().err
 
 
 def test_in_an_outage_each_attempt_fails_few_new_rows(service):
