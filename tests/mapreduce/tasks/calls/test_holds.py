@@ -209,8 +209,8 @@ def test_a_stored_row_is_checked_and_after_that_the_cache_knows_the_bad_ones(eit
 def test_its_note_does_not_count_in_an_outage(service):
     service.mapped(rr.items([0, 1, 12, 2], per_task=4), among(12, 13), cache="c").collect()
 
-    rows = rr.items([0, *range(20, 30), 12], per_task=1)
-    assert None not in service.mapped(rows, service.down(0, 30), cache="c").collect()
+    rows = rr.items([0, 12, *range(20, 30)], per_task=12)
+    assert None not in service.mapped(rows, lambda _: service.called.count(12) < 3, cache="c").collect()
 
 
 def test_it_does_not_note_rows_that_have_needed_no_evidence(service):
