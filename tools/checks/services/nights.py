@@ -19,6 +19,7 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 
+from mapreduce.engines.ring.leader.worker_messages import UNFIT
 from mapreduce.tasks.calls.statuses import answer_in
 from p2p.client.local_swarm import LocalSwarm
 from tools.checks.services.clients import CLIENTS, ask, keep_on_loopback
@@ -73,13 +74,14 @@ class Night:
             check=False,
         )
 
-    def labels_all(self, rows: int = ROWS) -> None:
-        """Require that exactly the bad rows fall back."""
+    def labels_all(self, rows: int = ROWS) -> str:
+        """Require that exactly the bad rows fall back. Return the script's messages."""
         ended = self.run(rows)
         require(not ended.returncode, f"the job has failed:\n{ended.stderr}")
         expected = [None if row in BAD_ROWS else label_of(row) for row in range(rows)]
         wrong = sum(one != other for one, other in zip(json.loads(ended.stdout), expected, strict=True))
         require(not wrong, f"{wrong} good rows have fallen back:\n{ended.stderr}")
+        return ended.stderr
 
     def fails_and_resumes(self, trouble: str) -> str:
         """Require that the job fails soon, and that a rerun on a mended service pays for no row again."""
@@ -113,10 +115,11 @@ def answers(night: Night) -> str:
 
 
 def passing(trouble: str, for_s: float, night: Night) -> str:
-    """No good row falls back because of a trouble that ends, or that hits one peer."""
+    """No good row falls back because of a trouble that ends, or that hits one peer. That one is named."""
     night.service.plan(trouble, after_calls=GOOD_CALLS, for_s=for_s)
-    night.labels_all()
+    messages = night.labels_all()
     require(night.service.refused[trouble], "no call has met the trouble")
+    require(trouble != "ban" or UNFIT in messages, f"no warning names the peer:\n{messages}")
     return f"{night.service.refused[trouble]} requests refused"
 
 
