@@ -204,6 +204,12 @@ def test_each_row_of_a_batch_counts(options):
         rows.collect()
 
 
+def test_the_warning_counts_the_rows_of_a_batch(options, capsys):
+    rows = rr.items(range(3), per_task=3).map_batches(lambda _: 1 / 0, fallback=lambda *_: [], **options)
+    assert rows.collect() == []
+    assert "gave 3 rows to its fallback" in capsys.readouterr().err
+
+
 def test_equal_rows_of_a_cached_batch_do_not_share_its_result():
     rows = rr.items([1, 1], per_task=2).map_batches(
         lambda _: 1 / 0, size=2, cache="c", fallback=lambda some, _: [[] for _ in some]

@@ -159,6 +159,35 @@ def test_a_check_gets_its_row_as_it_was_and_its_file(either, tmp_path):
     assert seen == [(0, "a"), *[(1, "b")] * 10, (0, "a"), (0, "b")]
 
 
+def test_an_error_of_the_next_function_names_the_line_of_a_row_that_has_waited(service):
+    rows = service.mapped(service.file(6), among(1, 2))
+    with pytest.raises(rr.TaskFailed, match=r"line 3 \(byte"):
+        rows.map(lambda row: row == 2 and 1 / 0, divisible=True).collect()
+
+
+def test_a_held_row_stays_as_it_was_although_the_function_before_changes_it(either):
+    reused = {}
+
+    def reusing(number):
+        reused["number"] = number
+        return reused
+
+    def number_of(row):
+        if row["number"] == 1:
+            raise error_with(status=404)
+        return row["number"]
+
+    rows = items(4).map(reusing, divisible=True)
+    rows = rows.map(number_of, fallback=lambda row, _: dict(row), **either.options)
+    assert rows.collect() == [0, {"number": 1}, 2, 3]
+
+
+def test_a_held_row_that_has_a_stored_result_by_now_leaves_its_failure_to_no_other(service):
+    rows = rr.items([0, 1, 1, 2], per_task=4)
+    assert service.mapped(rows, service.down(1, 2), cache="c").collect() == [0, 1, 1, 2]
+    assert service.called == [0, 1, 1, 2]
+
+
 def test_a_row_that_an_earlier_function_has_dropped_is_no_witness(service):
     rows = items(60).filter(lambda row: row % 2, divisible=True)
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
@@ -319,6 +348,13 @@ def test_a_scout_keeps_the_batches_as_they_are(either):
 def test_a_scout_reads_on_behind_a_row_that_a_filter_drops(either):
     rows = either.file(2000).filter(lambda line: int(line) % 20 == 0, divisible=True)
     assert either.mapped(rows, among(1200)).collect() == [*[None] * 60, *range(1200, 2000, 20)]
+
+
+def test_such_a_row_does_not_lengthen_its_stride(service):
+    rows = service.file(3000).filter(lambda line: int(line) % 30 == 0, divisible=True)
+    assert service.mapped(rows, among(2100)).collect() == [*[None] * 70, *range(2100, 3000, 30)]
+    assert [call.has_worked for call in service.calls].index(True) < 65
+    assert service.endings[:2] == [Hold.UNSCOUTED, Hold.FOUND]
 
 
 def test_a_scout_of_a_fragment_begins_behind_its_held_rows(service):

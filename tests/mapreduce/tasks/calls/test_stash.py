@@ -65,7 +65,8 @@ def test_equal_rows_have_an_entry_each_and_those_that_an_attempt_has_not_taken_s
     stash.add(FIRST, stash.take(FIRST))
     stash.save()
     stash = Stash(str(path))
-    assert sorted(iter(lambda: stash.take(FIRST), None)) == ["a", "b", "c"]
+    assert sorted(stash.take(FIRST) for _ in calls) == ["a", "b", "c"]
+    assert stash.take(FIRST) is None
 
 
 def test_a_save_that_was_cut_short_loses_only_itself(path):

@@ -143,6 +143,11 @@ def test_a_client_s_fault_is_lasting_unless_it_means_try_again():
     assert not is_lasting(refusal(status=403))
 
 
+def test_a_status_does_not_refuse_the_row_if_it_names_a_time_to_try_again():
+    assert answer_in(error_with(status=413), NOON).refuses_row
+    assert not answer_in(refusal(status=413), NOON).refuses_row
+
+
 def test_a_lasting_status_counts_as_a_cause_but_not_if_it_was_only_being_handled():
     gone = error_with(status=404)
     assert is_lasting(caused(OSError(), gone))
