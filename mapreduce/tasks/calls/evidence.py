@@ -25,6 +25,7 @@ class Evidence:
             succeeded.
         held_calls, held_rows: So many have been held since then.
         check_at: A row that has worked is tried once so many calls are held.
+        has_checked: Such a row has worked again here.
         tolerated: So many rows have fallen back at the step's end without a witness.
         outages: So many attempts have ended in an outage since then.
         are_guesses_over: Since then a row has used up its waits for refusals that name no time.
@@ -35,6 +36,7 @@ class Evidence:
     held_calls: int = 0
     held_rows: int = 0
     check_at: int = MOST_ROWS
+    has_checked: bool = False
     tolerated: int = 0
     outages: int = 0
     are_guesses_over: bool = False
@@ -67,6 +69,7 @@ class Evidence:
         """A row has worked again. The longer a run of bad rows is, the more rarely that is tried."""
         check_at = 2 * self.check_at if self.is_check_due else self.check_at
         self.succeeded(began_at, now)
+        self.has_checked = True
         self.check_at = max(MOST_ROWS, min(check_at, MOST_BETWEEN_CHECKS))
 
     def put_off_check(self) -> None:

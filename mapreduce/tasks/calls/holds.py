@@ -78,7 +78,7 @@ from mapreduce.tasks.calls.exact_pickles import opened, pickle_of_row
 from mapreduce.tasks.calls.failed_frames import clear_frames
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.calls.stash import Finished, Key, key_of, pickle_of_error
-from mapreduce.tasks.calls.statuses import answer_in
+from mapreduce.tasks.calls.statuses import UNPAID, answer_in
 from mapreduce.tasks.calls.tries import Tried
 from mapreduce.tasks.ranges.guards import readable_counters
 
@@ -226,6 +226,8 @@ class Holds:
         """Let that call wait for a witness from now on."""
         evidence, tried = self.evidence, call.tried
         evidence.held(call.rows)
+        if tried.answer.status == UNPAID and not evidence.has_checked:
+            evidence.check_at = 1
         evidence.are_guesses_over |= tried.waits.are_guesses_over
         if call.has_last_try:
             tried.failures = min(tried.failures, self._caller.tries.most - 1)
@@ -474,6 +476,8 @@ class Holds:
                 return None
             error = outcome
             self.evidence.are_guesses_over = True
+            if answer_in(error, unix_time()).status == UNPAID:  # other rows would only cost time
+                break
         return error
 
     # -- ending the attempt ------------------------------------------------------------------------------

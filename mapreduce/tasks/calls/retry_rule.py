@@ -121,7 +121,7 @@ def decide(failure: Failure) -> Decision:
 
 def _with_fallback(failure: Failure, own_s: float, *, has_try: bool) -> Decision:
     if failure.is_witnessed:
-        return Decision(Then.RETRY if has_try else Then.FALL_BACK, failure.failures)
+        return Decision(Then.RETRY if has_try else Then.FALL_BACK, failure.failures, own_s)
     if failure.is_behind_held:
         return Decision(Then.HOLD, failure.failures)
     has_two_tries = has_try and failure.failures < failure.most - 1

@@ -74,6 +74,12 @@ class Run:
         return any(call.cause == self.day.trouble.kind for call in self.calls)
 
     @property
+    def may_begin_again(self):
+        """A task does if it is quick, or until its undeclared functions are known to have no state."""
+        is_taped = self.job.overlap or FORCE_VARIABLE in os.environ
+        return self.is_troubled and not self.job.has_cache and (self.job.before or not is_taped)
+
+    @property
     def calls_once(self):
         return self.job.most_attempts == 1 and not self.job.has_cache
 
@@ -91,7 +97,7 @@ class Run:
         trouble = self.day.trouble.kind
         last_line = str(error).splitlines()[-1]
         assert SAYS in last_line, "the job has failed without the service's error in its last line"
-        if self.is_troubled and trouble == "dead":
+        if self.is_troubled and (trouble == "dead" or (trouble == "login" and self.may_begin_again)):
             return
         if self.calls_once and any(all(one.cause for one in calls) for calls in self.by_process().values()):
             return
@@ -140,9 +146,7 @@ class Run:
         if self.calls_once:
             counts = Counter(key for call in self.calls for key in call.keys)
             assert max(counts.values()) == 1, "a row was called twice, despite max_attempts=1"
-        # A task may begin again if it is quick, or until its undeclared functions are known to have no state.
-        is_taped = self.job.overlap or FORCE_VARIABLE in os.environ
-        if self.is_troubled and not self.job.has_cache and (self.job.before or not is_taped):
+        if self.may_begin_again:
             return
         paid, steps = set(self.stored), defaultdict(list)
         for call in self.calls:
@@ -156,7 +160,8 @@ class Run:
             is_needless = not all(one.cause or other.cause for one, other in pairwise(calls))
             assert not is_needless, f"finished calls were repeated: {repeats}"
             halved = {keys[0] // self.job.options["size"] for keys in failed} if self.job.halves else ()
-            most = 2 + len(failed) // FEW_ROWS + len(halved)
+            # The tasks of an unfit process may come to a new one at the end, and each needs a witness there.
+            most = 2 + len(failed) // (1 if self.is_troubled else FEW_ROWS) + len(halved)
             assert len(repeats) <= needs_witness * most, f"many witnesses: {repeats}"
 
     def check_processes(self, slots):
