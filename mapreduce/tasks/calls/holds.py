@@ -15,7 +15,8 @@ calls are held, and                              then
 they have a witness                              they get their last try, unless a status has refused their
                                                  row; those that fail again fall back
 the cache notes them as fallen back              likewise
-fewer than ten are, and rows follow              the next rows are called; ten doubles with each good check
+fewer than ten are, and rows follow              the next rows are called; ten doubles with each good check,
+                                                 and is one if the credit seems spent
 no row has worked here, and fewer than 50 are    likewise
 the rows have ended, and the step has at most    they get their last try
 ten in all, and the account is not refused

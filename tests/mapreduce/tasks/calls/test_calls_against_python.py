@@ -37,7 +37,9 @@ def check(program, folder, **options):
         assert (calls - expected.calls).total() <= expected.witnesses
     else:
         assert calls >= expected.calls or program.is_fatal
-    if is_exact(program, folder) or not has_cache:  # a stored result brings no counts
+    # A stored result brings no counts, be it that of a scout, which gets all rows beside `skip:N`.
+    may_scout_all = any(one.has_fallback and "on_bad_record" in one.options for one in program.functions)
+    if (is_exact(program, folder) and not may_scout_all) or not has_cache:
         assert (counters, listed) == (+expected.counters, expected.listed)
     if has_cache:
         check_rerun(program, folder, expected, **options)

@@ -44,6 +44,12 @@ def test_a_row_gets_its_last_try_only_after_a_later_call_has_succeeded(either):
     assert called[: called.index(4)].count(3) == 2
 
 
+def test_a_spent_credit_is_checked_after_one_row_and_with_one_good_row(service):
+    with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
+        service.fallen(items(40), service.down(20), 402)
+    assert max(service.called) == 20
+
+
 def test_a_status_that_refuses_the_row_saves_that_try(either):
     assert either.fallen(items(12), among(3, 5), 404) == [3, 4]
     assert either.called == list(range(12))
@@ -52,7 +58,7 @@ def test_a_status_that_refuses_the_row_saves_that_try(either):
 def test_the_rows_behind_a_held_one_fail_once_without_a_pause_and_keep_their_other_tries(service):
     assert service.fallen(items(12), among(3, 6), 500) == [3, 4, 5]
     assert service.called[3:13] == [3, 3, 4, 5, 6, 3, 4, 4, 5, 5]
-    assert sum(pause > 0 for pause in service.scene.pauses) == 1
+    assert sum(pause > 0 for pause in service.scene.pauses) == 3
 
 
 def test_an_outage_that_ends_before_the_check_gives_no_row_to_the_fallback(either):
