@@ -202,6 +202,8 @@ class CachedCalls:
         if self._difference is not None and (difference := self._difference()):
             self._refuse(f"is not called, since cache {self._name!r} would get wrong results: {difference}")
         self._difference = None
+        if self._cached.refusal and not all(miss.replaced for miss in misses.values()):
+            self._refuse(self._cached.refusal)
         _or_fail_job(self._store.reserve, in_flight)
         if self._cached.warning and not self._shared.has_called:
             warn_at_once(self._cached.warning)
@@ -348,7 +350,7 @@ class CachedCalls:
         entries = _or_fail_job(self._store.entries, keys)
         if not self._shared.has_looked_up:
             self._shared.has_looked_up = True
-            if not entries:
+            if not entries and not self._cached.refusal:
                 self._warn_of_columns(row)
         if self._cached.refused_tags:
             entries = [one for one in entries if not has_tag(one.result, self._cached.refused_tags)]

@@ -20,6 +20,7 @@ __all__ = [
     "FULL_RUN",
     "MENDED",
     "METHOD",
+    "NEW_ROWS",
     "OPENED_BY",
     "PREVIEW",
     "READ",
@@ -39,6 +40,7 @@ ACCEPTED = "accepted"  # in hex, the earlier versions that a text of `ignore_edi
 COLUMNS = "columns"  # the names in a row, in order
 FULL_RUN = "full run"  # none; it cancels `PREVIEW`
 METHOD = "method"  # such as "map"
+NEW_ROWS = "new rows"  # in hex, versions that may compute rows which 0.14 read differently
 READ = "read"  # a `reads.Read`
 REDONE = "redone"  # `Cached.began_ns` of a run with `redo`
 SAMPLE = "sample"  # a result, as shortened text, and its tags in hex

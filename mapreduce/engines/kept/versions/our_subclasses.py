@@ -1,13 +1,15 @@
 """How a user's subclass of a reader, `TotalOrder`, `Step` or `Job` counts in a version.
 
 Such a class inherits our fields, and its objects count by their pickles. Both are ours to change, but a
-version must stay. So they count in one fixed form, which stored versions were digested from.
+version must stay. So they count in one fixed form, which stored versions were digested from. A field that a
+reader has gained since then counts only if it is set, also in the reader itself.
 
 Shell: looks at the modules of this process.
 """
 
 from __future__ import annotations
 
+from copy import copy
 from dataclasses import MISSING, Field, fields
 from typing import Any, Final
 
@@ -16,7 +18,7 @@ from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.planned import PlannedStep
 from mapreduce.tasks.caching.stored_names import STEP_FIELDS
 
-__all__ = ["counted_fields", "counted_metadata", "counted_pickle", "counted_values"]
+__all__ = ["counted_fields", "counted_metadata", "counted_pickle", "counted_values", "is_reader"]
 
 _BASES: Final = [
     "Csv",
@@ -34,6 +36,22 @@ _BASES: Final = [
 ]
 _IGNORABLE: Final = {"Csv": "all_columns", "Parquet": "known_types"}
 _PICKLE_FORMAT: Final = 2
+_DECODING: Final = ("encoding", "errors", "max_record_bytes")
+_READER_FIELDS: Final = {
+    "Csv": (
+        *(*_DECODING, "delimiter", "quotechar", "header", "multiline", "skip_lines", "footer_lines"),
+        *("escapechar", "skipinitialspace", "decimal", "thousands", "number_repeated", "empty_rows"),
+        *("fill_short_rows", "columns", "types", "nulls", "all_columns", "inferred", "escape_only_in_quotes"),
+    ),
+    "Json": _DECODING,
+    "JsonLines": (*_DECODING, "columns", "types", "nulls"),
+    "Parquet": (
+        *("columns", "folder_types", "where", "optional_columns", "trust_folders", "sampled_schemas"),
+        *("opens_cut_files", "known_types"),
+    ),
+    "Text": (*_DECODING, "delimiter"),
+}
+_STORED_DEFAULTS: Final = {("Csv", "skipinitialspace"): False}  # it stands for None
 
 
 def value_stored_by_name() -> None:
@@ -46,11 +64,32 @@ def _base(kind: type) -> str:
     return next((name for name in ours if name in _BASES), "")
 
 
+def is_reader(kind: type) -> bool:
+    """Whether a class is one of our readers whose fields may change."""
+    return kind.__name__ in _READER_FIELDS and module_of(kind).startswith("mapreduce.")
+
+
+def _later_fields(kind: type) -> list[Field[Any]]:
+    """Return the fields that a class has from one of our readers, and that the fixed form lacks."""
+    reader: Any = next(filter(is_reader, kind.__mro__), None)
+    return (
+        [one for one in fields(reader) if one.name not in _READER_FIELDS[reader.__name__]] if reader else []
+    )
+
+
+def _as_stored(kind: type, field: Field[Any]) -> Field[Any]:
+    if field.default is None and (_base(kind), field.name) in _STORED_DEFAULTS:
+        field = copy(field)
+        field.default = _STORED_DEFAULTS[_base(kind), field.name]
+    return field
+
+
 def counted_fields(kind: Any) -> dict[str, Field[Any]]:
     """Return the fields and class variables of a dataclass. Those of a step include the planner's."""
     declared: dict[str, Field[Any]] = kind.__dataclass_fields__
     if not issubclass(kind, Step):
-        return declared
+        later = _later_fields(kind)
+        return {name: _as_stored(kind, one) for name, one in declared.items() if one not in later}
     return {name: PlannedStep.__dataclass_fields__[name] for name in STEP_FIELDS} | declared
 
 
@@ -64,7 +103,12 @@ def counted_values(value: Any) -> dict[Field[Any], Any]:
     kind = type(value)
     class_variables = kind.__dataclass_fields__.keys() - {one.name for one in fields(kind)}
     found = (one for name, one in counted_fields(kind).items() if name not in class_variables)
-    return {one: getattr(value, one.name, one.default) for one in found}
+    values = {one: getattr(value, one.name, one.default) for one in found}
+    for one, given in values.items():
+        if given is None and (_base(kind), one.name) in _STORED_DEFAULTS:
+            values[one] = one.default
+    later = {one: getattr(value, one.name) for one in _later_fields(kind)}
+    return values | {one: (one.name, given) for one, given in later.items() if not _is_default(one, given)}
 
 
 def counted_pickle(value: Any) -> tuple[object, ...] | None:

@@ -25,7 +25,7 @@ from typing import Any, Generic, get_origin
 from mapreduce.engines.kept.versions.class_members import classes_of_rows, members_of_rows, written_members
 from mapreduce.engines.kept.versions.imported_later import LaterImports
 from mapreduce.engines.kept.versions.installed_values import is_handle, lasting_content, shortest_name
-from mapreduce.engines.kept.versions.our_subclasses import counted_pickle, counted_values
+from mapreduce.engines.kept.versions.our_subclasses import counted_pickle, counted_values, is_reader
 from mapreduce.engines.kept.versions.scratch_variables import Scratch
 from mapreduce.engines.kept.versions.syntax_trees import Function, function_text, tree_of
 from mapreduce.instances import Constructor
@@ -254,8 +254,10 @@ class VersionWalk(Digests):
             self.follow(self._scratch.first_attributes(vars(value), vars(value)))
         elif is_handle(kind):
             self.put("handle", module_of(kind).partition(".")[0], kind.__name__)
-        elif kind in (Step, PlannedStep):
-            self._all("Step", [Step, *(one for field, one in counted_values(value).items() if field.compare)])
+        elif kind in (Step, PlannedStep) or is_reader(kind):
+            shown = Step if kind is PlannedStep else kind
+            values = (one for field, one in counted_values(value).items() if field.compare)
+            self._all(shown.__name__, [shown, *values])
         elif (pickled := counted_pickle(value)) is not None:
             self._all("pickled", (kind, *pickled, dict(getattr(value, "__dict__", ()))))
         elif kind is Constructor:

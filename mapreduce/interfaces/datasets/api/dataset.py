@@ -113,6 +113,7 @@ class Dataset(TotalMethods[T_co]):
                 a value that it refers to, and a warning prints a text; `ignore_edits=TEXT` accepts that one
                 edit, and `ignore_edits=True` all edits. `redo` is a test of a stored result, such as
                 `lambda label: label is None`: if it is true, the row is computed again, once in an action.
+                `pay_again=True` lets a cache of 0.14 or earlier compute rows that are now read differently.
                 `threads=True` runs a plain `f` in several threads of a few workers. Like `async`, it declares
                 `f` divisible, and `concurrency` then needs no slots, and is 16 by default. `per_minute=R`
                 spaces the calls, so that at most R begin in a minute. `fallback` gets a row whose attempts

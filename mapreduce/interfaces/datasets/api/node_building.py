@@ -60,6 +60,7 @@ class RowOptions(StepOptions, total=False):
     cache: str | None
     ignore_edits: bool | str
     redo: Callable[[Any], object] | None
+    pay_again: bool
     threads: bool
     per_minute: float | None
     fallback: Callable[[Any, Any], Any] | None
@@ -114,7 +115,9 @@ def _refuse_skipping(method: str, options: Mapping[str, Any]) -> None:
 
 def _settings(method: str, options: Mapping[str, Any]) -> dict[str, Any]:
     settings = {name: value for name, value in options.items() if value is not None}
-    of_cache = [name for name in ("ignore_edits", "redo") if settings.pop(name, False) is not False]
+    of_cache = [
+        name for name in ("ignore_edits", "redo", "pay_again") if settings.pop(name, False) is not False
+    ]
     if settings.pop("cache", None) is None and of_cache:
         raise JobDefinitionError(f"{method}: {of_cache[0]}= needs cache=NAME")
     for name in ("threads", "per_minute", "fallback"):
@@ -196,18 +199,20 @@ def _with_stage(parent: Node, stage: Stage, options: Mapping[str, Any]) -> Node:
     if call.shares:  # a backup would spend a share on rows that are paid for
         settings.setdefault("backups", False)
     if options.get("cache") is not None:
-        stage = _cached(stage, options["cache"], options.get("ignore_edits"), options.get("redo"))
+        stage = _cached(parent, stage, options)
     definitions = tuple(
         Definition(one, call.place) for one in (call.function, call.fallback) if one is not None
     )
     return Mapped(parents=(parent,), definitions=definitions, stage=stage, settings=settings)
 
 
-def _cached(stage: Stage, name: str, ignore_edits: object, redo: Function | None) -> Stage:
+def _cached(parent: Node, stage: Stage, options: Mapping[str, Any]) -> Stage:
     from mapreduce.interfaces.datasets.cached_stages import CachedStage
+    from mapreduce.interfaces.datasets.logical.row_changes import changes_before
     from mapreduce.tasks.caching.cached import EDIT_TEXT, Cached
 
     call = stage.call
+    name, ignore_edits, redo = options["cache"], options.get("ignore_edits"), options.get("redo")
     if not (isinstance(name, str) and STEP_NAME.fullmatch(name)):
         raise JobDefinitionError(
             f'{call.method}: cache={short_repr(name)}: expected a name such as "labels", of at most 64 '
@@ -225,7 +230,14 @@ def _cached(stage: Stage, name: str, ignore_edits: object, redo: Function | None
         replace(call, divisible=call.divisible is not False),
         stage.size or (CACHED_BATCH_ROWS if call.method == "map_batches" else None),
         spans_files=stage.spans_files,
-        cached=Cached(name, ignore_edits=edits, method=call.method, has_redo=redo is not None),
+        cached=Cached(
+            name,
+            ignore_edits=edits,
+            method=call.method,
+            has_redo=redo is not None,
+            pays_again=bool(options.get("pay_again")),
+            row_changes=changes_before(parent),
+        ),
         redo=redo,
     )
 

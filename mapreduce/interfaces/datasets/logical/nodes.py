@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.chains import Stage
     from mapreduce.interfaces.datasets.columns.known import Columns
     from mapreduce.interfaces.datasets.functions import Call, Definition
+    from mapreduce.interfaces.datasets.logical.row_changes import RowChange
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.own_inputs import OwnInputs
     from mapreduce.records.columns.plain_rows import Names
@@ -121,6 +122,7 @@ class Read(Node):
         numbers_in_text: It describes each column that is read as text although it holds numbers.
         find_dates: It gives an example field for each column of text whose dates would sort wrongly as text.
         find_date_gaps: It gives a warning for each field of JSON that has words such as NA among its dates.
+        row_changes: Each finds ways in which its rows differ from those of 0.14; see `row_changes`.
         layouts_on_peers: It lists the columns of the Parquet files that only peers can open. It is None until
             an action has asked for them.
         folder_names: Its folders name these columns, as `year=2026/` does.
@@ -135,6 +137,7 @@ class Read(Node):
     numbers_in_text: Mapping[str, NumbersInText] = field(default_factory=dict)
     find_dates: Callable[[], Mapping[str, str]] = dict
     find_date_gaps: Callable[[], Mapping[str, str]] = dict
+    row_changes: tuple[Callable[[], Iterable[RowChange]], ...] = ()
     layouts_on_peers: tuple[tuple[tuple[str, ...], bytes], ...] | None = None
     folder_names: tuple[str, ...] = ()
     folder_types: dict[str, type] = field(default_factory=dict)

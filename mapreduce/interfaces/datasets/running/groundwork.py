@@ -50,6 +50,7 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     check_caches,
     in_order,
 )
+from mapreduce.interfaces.datasets.logical.row_changes import remember_inputs
 from mapreduce.interfaces.datasets.planning import Action, Plan, plan
 from mapreduce.interfaces.datasets.rules import small_sides
 from mapreduce.interfaces.datasets.rules.facts import Facts, Measure, Weigh
@@ -212,6 +213,7 @@ class Groundwork:
 
     def begin(self) -> None:
         """Warn of the calls that the job repeats. A `with` statement does that, and calls `succeed`."""
+        remember_inputs(self._ends)
         if self._session.options.get("keep") or self._session.options.get("limit"):
             return  # the job may leave rows out, or reuse their results
         nodes = _nodes_of_job(self._session, self._ends)

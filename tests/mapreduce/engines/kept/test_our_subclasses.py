@@ -1,4 +1,4 @@
-"""A function that uses a user's subclass of a reader, `Job` or `Step` has the version that 0.14.0 gave it."""
+"""A function that uses a reader, or a subclass of one or of `Job` or `Step`, has its version of 0.14.0."""
 
 from pathlib import Path
 
@@ -22,6 +22,12 @@ def function(row):
 """
 # The last column is from a run of 0.14.0.
 CASES = [
+    ("", "rr.Csv()", "de815a8b"),
+    ("", "rr.Csv(skipinitialspace=True)", "4863993e"),
+    ("", "rr.Text(delimiter='a')", "dfb20127"),
+    ("", "rr.JsonLines()", "48bb31b2"),
+    ("", "rr.Json()", "f803099f"),
+    ("", "rr.Parquet()", "d2669de4"),
     ("class Mine(rr.Csv): pass", "Mine()", "0a38d138"),
     ("class Mine(rr.Csv): pass", "[Mine(delimiter=';', all_columns=['a']), Mine()]", "27315ab0"),
     ("class Mine(rr.Text): pass", "Mine(encoding='cp1252')", "51c06349"),
