@@ -26,16 +26,15 @@ from typing import Any, NamedTuple
 from mapreduce.errors import BadValue, JobDefinitionError
 from mapreduce.records.columns.plain_rows import Names, missing_column, names_of, row_of
 from mapreduce.records.columns.section_names import section_word
-from mapreduce.records.columns.typed_folders import changed_type
 from mapreduce.records.outputs.styles import FOLDER_COLUMN
 from mapreduce.records.readers.field_types import NOT_CONVERTIBLE, check_types, converted
-from mapreduce.records.readers.folders import NULL_FOLDER, TYPE_OF_WORD, folder_type
+from mapreduce.records.readers.folders import NULL_FOLDER, TYPE_OF_WORD
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.json_text import plain_of, text_of
 from mapreduce.system.plain_text import is_plain
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["FolderOfRow", "declared_types", "folder_name", "partition_columns"]
+__all__ = ["FolderOfRow", "declared_types", "partition_columns"]
 
 MAX_NAME_BYTES = 255
 _SPECIAL = re.compile(r"""[\x00-\x1f"#%'*/:=?\\\x7f{\[\]^]""")
@@ -71,13 +70,13 @@ class FolderOfRow:
     """Gives a row the `FOLDER_COLUMN` in place of these columns, or with `as_pair` returns (folder, row).
 
     Attributes:
-        types: If the output records types, each column has its declared one here, or None. A folder then
-            ends in the types of its values; see `mapreduce.records.columns.typed_folders`.
+        types: Each column has its declared type here, or None. A folder ends in the types of its values;
+            see `mapreduce.records.columns.typed_folders`.
     """
 
     names: Names
     as_pair: bool
-    types: tuple[type | None, ...] = ()
+    types: tuple[type | None, ...]
 
     def __call__(self, record: Any) -> Any:
         row = dict(row_of(record))
@@ -108,10 +107,11 @@ class FolderOfRow:
         return table.append_column(FOLDER_COLUMN, folders).select([*rest, FOLDER_COLUMN])
 
     def _folder(self, values: Iterable[Any]) -> str:
-        if not self.types:
-            return "/".join(map(folder_name, self.names, values))
-        names, words, _ = zip(*map(_recorded_level, self.names, values, self.types), strict=True)
-        return f"{'/'.join(names)}/{'-'.join(words)}"
+        names = words = ""  # this runs for each row, and joins would take longer
+        for name, word, _ in map(_checked_level, self.names, values, self.types):
+            names += f"{name}/"
+            words += f"-{word}"
+        return names + words[1:]
 
     def _check(self, present: Collection[str]) -> None:
         for name in self.names:
@@ -132,14 +132,6 @@ def _groups_of(keys: Any) -> tuple[Any, Any]:
     return np.arange(len(keys)), np.arange(len(keys))
 
 
-def folder_name(column: str, value: Any) -> str:
-    """Return the folder for a value whose type is not recorded, or raise `BadValue`."""
-    name, _, warning = (_cached_level if type(value) in _CACHED else _level)(column, value, None, False)
-    if warning:
-        warn(warning, kind=warning)
-    return name
-
-
 class _Level(NamedTuple):
     """A folder's name, the word for its value's type, and what some reader will get wrong."""
 
@@ -148,14 +140,14 @@ class _Level(NamedTuple):
     warning: str = ""
 
 
-def _recorded_level(column: str, value: Any, declared: type | None) -> _Level:
-    level = (_cached_level if type(value) in _CACHED else _level)(column, value, declared, True)
+def _checked_level(column: str, value: Any, declared: type | None) -> _Level:
+    level = (_cached_level if type(value) in _CACHED else _level)(column, value, declared)
     if level.warning:
         warn(level.warning, kind=level.warning)
     return level
 
 
-def _level(column: str, value: Any, declared: type | None, is_recorded: bool) -> _Level:
+def _level(column: str, value: Any, declared: type | None) -> _Level:
     if type(value).__name__ in ("NaTType", "NAType"):
         value = None
     if declared and value is not None:
@@ -171,28 +163,25 @@ def _level(column: str, value: Any, declared: type | None, is_recorded: bool) ->
         )
     kind = _type_of(value)
     word = section_word(kind or str, is_declared=bool(declared))
-    if is_recorded and kind:
+    if kind:
         _as_type(column, value, kind)  # readers refuse an integer beyond 64 bits
-    if doubt := _doubt(value, text, kind, is_recorded=is_recorded):
-        return _Level(name, word, f"partition_by: column {column!r} has {doubt}")
-    if kind and not is_recorded and folder_type(text) is not kind:
-        return _Level(name, word, changed_type(column, kind, folder_type(text)))
-    return _Level(name, word)
+    doubt = _doubt(value, text, kind)
+    return _Level(name, word, doubt and f"partition_by: column {column!r} has {doubt}")
 
 
 _cached_level = lru_cache(maxsize=16_384, typed=True)(_level)
 
 
-def _doubt(value: Any, text: str, kind: type | None, *, is_recorded: bool) -> str:
+def _doubt(value: Any, text: str, kind: type | None) -> str:
     if text == NULL_FOLDER:
         return f"the text {text}, which pyarrow reads as null; replace it"
     if text == "NaN" and not isinstance(value, str):
-        return "NaN, which readers may take for text; if it is a gap, as in pandas, replace it with None"
+        return "NaN, which other tools may take for text; if it is a gap, as in pandas, replace it with None"
     if not text:
         return "empty text, whose folder Spark refuses to read; for Spark, replace it with None"
     if kind is None:
         return f"the type {type(value).__name__}, which no folder keeps; declare another in folder_types="
-    if is_recorded and kind is datetime and getattr(value, "tzinfo", None):
+    if kind is datetime and getattr(value, "tzinfo", None):
         return "times with a zone, which are read as UTC without one; declare datetime in folder_types="
     return ""
 

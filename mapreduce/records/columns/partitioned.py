@@ -10,6 +10,7 @@ Shell: writes files.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, repeat
@@ -19,8 +20,7 @@ from mapreduce.errors import BadValue, OutputError
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.csv_drafts import CHUNK_ROWS, Draft, common_header, lines_under
 from mapreduce.records.columns.fitting_parts import check_text, stored_surveys
-from mapreduce.records.columns.section_names import folder_of
-from mapreduce.records.columns.typed_folders import StoredFolders, types_to_record
+from mapreduce.records.columns.typed_folders import StoredFolders, new_folders
 from mapreduce.records.outputs.dividing import DividedOutput
 from mapreduce.records.outputs.file_plans import WriteFile, write_joined
 from mapreduce.records.outputs.folder_tables import Table
@@ -29,7 +29,7 @@ from mapreduce.records.outputs.listed_files import marked_line
 from mapreduce.records.outputs.part_writing import write_encoded
 from mapreduce.records.outputs.publishing import part_name
 from mapreduce.records.outputs.sections import layout_id, spills_of, write_sections
-from mapreduce.records.outputs.styles import FOLDER_COLUMN, OBJECTS, PARQUET, Style
+from mapreduce.records.outputs.styles import ESCAPED, FOLDER_COLUMN, OBJECTS, PARQUET, Style
 from mapreduce.records.readers.folders import type_record
 from mapreduce.records.values.memory_sizes import chunks
 
@@ -57,14 +57,21 @@ class PartitionedOutput(DividedOutput):
     def _take_names(self, names: Collection[str]) -> None:
         self._table = self._place if isinstance(self._place, Table) else None
         stored = StoredFolders(self._table)
-        folders = set(map(folder_of, names))
-        has_types = folders.isdisjoint(names)
-        self._types = types_to_record(names, stored) if has_types else {}
-        self._staying_parts = stored.parts(skipped=folders)
+        self._types, self._folders = new_folders(names, stored)
+        self._stored = stored
+        self._part_counts: Counter[str] = Counter()
 
-    def _entry(self, name: str, number: int, _label: bytes) -> tuple[str, bytes]:
-        path = f"{folder_of(name)}/{part_name(number)}{type_record(self._types.values())}{self._style.ending}"
+    def _entry(self, name: str, _number: int, _label: bytes) -> tuple[str, bytes]:
+        folder = self._folders[name]
+        number = self._part_counts[folder]  # several names may share a folder
+        self._part_counts[folder] += 1
+        records = type_record(self._types.values()) + ESCAPED * bool(self._style.delimiter_if_escaping)
+        path = f"{folder}/{part_name(number)}{records}{self._style.ending}"
         return path, marked_line(path)
+
+    @property
+    def _staying_parts(self) -> Iterator[str]:
+        return self._stored.parts(skipped=set(self._folders.values()))
 
     def _writer(self, layouts: list[bytes]) -> WriteFile:
         style = self._style

@@ -9,18 +9,22 @@ the table                             the new parts
 ====================================  ===================================================================
 has no value in it yet                record the type of their values
 records a type                        record it too; values of another type are refused
-records none, and one is declared     record it, if the other folders fit it; readers apply it to all
-records none otherwise                record none, because programs rely on the guess; it may warn
+records none, as earlier releases'    record none if none is declared and readers guess the type of the
+                                      values; else record it, if the other folders fit it. Readers then
+                                      apply it to all
 ====================================  ===================================================================
 
-Shell: lists the table, and warns.
+`10` and `10.0` are one value, so they share a folder. Integers become floats among floats, and whole floats
+become integers in a table of integers.
+
+Shell: lists the table.
 """
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from mapreduce.errors import BadValue, OutputError
 from mapreduce.records.columns.section_names import folder_of, value_types
@@ -29,28 +33,21 @@ from mapreduce.records.inputs.value_folders import is_value_folder
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers.field_types import NOT_CONVERTIBLE, converted
 from mapreduce.records.readers.folders import (
+    NULL_FOLDER,
     folder_columns,
     folder_type,
     recorded_types,
     twin_folders,
 )
-from mapreduce.system.warning_lines import warn
+from mapreduce.records.values.json_text import text_of
 
 if TYPE_CHECKING:
     from mapreduce.records.outputs.folder_tables import Table
 
-__all__ = ["StoredFolders", "changed_type", "declaring", "types_to_record"]
+__all__ = ["NewFolders", "StoredFolders", "declaring", "new_folders"]
 
 # The work for one night must not grow with the table.
 SAMPLED_FOLDERS = 8
-
-
-def changed_type(column: str, written: type, read: type) -> str:
-    """Return the warning for a column whose type is not recorded, and that readers guess wrongly."""
-    return (
-        f"partition_by: column {column!r} is written as {written.__name__}, but will be read as "
-        f"{read.__name__}; to keep its type, write it with {declaring(column, written)}"
-    )
 
 
 def declaring(column: str, kind: type) -> str:
@@ -85,29 +82,65 @@ class StoredFolders:
         return self._listed[folder]
 
 
-def types_to_record(sections: Collection[str], stored: StoredFolders) -> dict[str, type | None]:
-    """Return the type of each folder column, from the outermost; None if readers are to guess it.
+class NewFolders(NamedTuple):
+    """Where the rows of a job go.
+
+    Attributes:
+        types: Each folder column has the type to record, from the outermost; None if readers are to guess it.
+        of_section: Each section has its folder.
+    """
+
+    types: dict[str, type | None]
+    of_section: dict[str, str]
+
+
+def new_folders(sections: Collection[str], stored: StoredFolders) -> NewFolders:
+    """Apply the table above to each column.
 
     Raises:
         BadValue: the new values of a column have several types.
         OutputError: they do not fit the table's folders.
     """
-    folders = sorted(map(folder_of, sections))
+    paths = {section: folder_of(section).split("/") for section in sorted(sections)}
     reported = set(map(value_types, sections))
     types = {}
-    for level, column in enumerate(folder_columns(f"{folders[0]}/")):
+    for level, column in enumerate(folder_columns(f"{folder_of(min(sections))}/")):
         values = [one[level] for one in reported]
-        written = _only_type(column, {value.kind for value in values if value.kind})
+        kinds = {value.kind for value in values if value.kind}
         is_declared = any(value.is_declared for value in values)
-        new = {"/".join(folder.split("/")[: level + 1]) for folder in folders}
+        recorded, _ = _recorded_type(column, stored)
+        if {*kinds, recorded} - {None} == {int, float} and not is_declared:
+            kind = recorded or float
+            if names := _names_as(kind, {path[level] for path in paths.values()}):
+                kinds = {kind}
+                for path in paths.values():
+                    path[level] = names[path[level]]
+        new = {"/".join(path[: level + 1]) for path in paths.values()}
+        written = _only_type(column, kinds)
         types[column] = _type_to_record(column, written, new, stored, is_declared=is_declared)
-    return types
+    return NewFolders(types, {section: "/".join(path) for section, path in paths.items()})
+
+
+def _names_as(kind: type, folders: Iterable[str]) -> dict[str, str]:
+    """Spell folders of numbers as this type, such as `p=10.0` for `p=10`. Return none if one would change."""
+    names = {}
+    for folder in folders:
+        column, _, text = folder.partition("=")
+        number = None if text == NULL_FOLDER else int(text) if text.lstrip("-").isdigit() else float(text)
+        try:
+            same = converted(number, kind)
+        except NOT_CONVERTIBLE:
+            return {}
+        if type(number) is int and same != number:
+            return {}
+        names[folder] = folder if type(same) is type(number) else f"{column}={text_of(same)}"
+    return names
 
 
 def _type_to_record(
     column: str, written: type | None, new: set[str], stored: StoredFolders, *, is_declared: bool
 ) -> type | None:
-    """Apply the table above to one column, whose `new` folders have values of the type `written`."""
+    """Decide for one column, whose `new` folders have values of the type `written`."""
     recorded, sampled = _recorded_type(column, stored)
     if recorded and written and recorded is not written:
         raise OutputError(
@@ -116,12 +149,13 @@ def _type_to_record(
         )
     parents = sorted({folder.rpartition("/")[0] for folder in new})
     beside = [folder for parent in parents for folder in stored.below(parent)]
-    kind = recorded or (written if is_declared or not sampled else None)
+    guessed = set(map(folder_type, [*sampled, *_texts(column, new)]))
+    kind = recorded or (written if is_declared or not sampled or guessed != {written} else None)
     if kind and not recorded:
         _check_convertible(column, kind, [*sampled, *_texts(column, beside)])
-    elif written and not kind:
-        _check_guess(column, written, _texts(column, sorted(new)), sampled)
-    if (kind or written) and kind is not str:
+    if kind is str and not (recorded or is_declared):  # so far, readers have taken `01` and `1` for one value
+        _check_spellings(column, None, new, beside)
+    elif (kind or written) and kind is not str:
         _check_spellings(column, kind, new, beside)
     return kind
 
@@ -158,18 +192,6 @@ def _check_convertible(column: str, kind: type, texts: Iterable[str]) -> None:
                 f"the table's folder {shown(f'{column}={text}')} has no valid {kind.__name__}; write with "
                 f"{declaring(column, str)}"
             ) from None
-
-
-def _check_guess(column: str, written: type, new: list[str], old: list[str]) -> None:
-    examples = {folder_type(text): shown(f"{column}={text}") for text in (*old, *new)}
-    if len(examples) > 1:
-        raise OutputError(
-            f"the folders {' and '.join(examples.values())} would give column {column!r} different types; "
-            f"correct the new rows, or make the column text with {declaring(column, str)}"
-        )
-    (guessed,) = examples
-    if guessed is not written:
-        warn(changed_type(column, written, guessed))
 
 
 def _check_spellings(column: str, kind: type | None, new: set[str], beside: list[str]) -> None:

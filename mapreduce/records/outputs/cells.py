@@ -10,7 +10,8 @@ end.  None is an empty cell, and the empty string a quoted one, as PostgreSQL an
 *Formulas.*  Spreadsheets run a cell that begins with =, +, - or @, quoted or not, and CSV has no sign for
 text.  What all of them show as text begins with an apostrophe, so such a string gets one; also a string that
 has apostrophes before such a character, so that taking one away gives every string back.  Numbers stay, in
-strings too: "-5" is no formula.
+strings too: "-5" is no formula.  A part's name records the escaping, and our reader then undoes it
+(`mapreduce.records.readers.escaped_cells`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,6 @@ from math import isfinite
 from typing import Any
 
 from mapreduce.records import compiled
-from mapreduce.system.warning_lines import warn
 
 Pair = tuple[Any, Any]
 _NONE = type(None)
@@ -31,10 +31,6 @@ _PLAIN = re.compile(r"""[^\s,"'=+@-]([^,"\r\n]*[^\s,"])?""")
 _QUOTED = re.compile(r'["\r\n]|^\s|\s$|^$')
 _FORMULA = re.compile(r"'*[=+\-@\t\r\n]")
 _NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?")
-_ESCAPED = (
-    "text that begins with =, +, - or @ gets an apostrophe in CSV, so that no spreadsheet runs it, and is "
-    "read back with it; Parquet, jsonl and a dataset's write_csv(escape_formulas=False) keep it as it is"
-)
 
 
 def has_none(pairs: list[Pair]) -> bool:
@@ -93,12 +89,6 @@ def csv_lines(
     return [delimiter.join([cell(value) for value in row]) for row in rows]
 
 
-def unescaped(value: Any) -> Any:
-    """Return the value for which `cell_of` writes this text; any other value as it is."""
-    is_escaped = type(value) is str and value.startswith("'") and _is_formula(value[1:])
-    return value[1:] if is_escaped else value
-
-
 def _is_formula(text: str) -> bool:
     return bool(_FORMULA.match(text)) and not _NUMBER.fullmatch(text)
 
@@ -106,7 +96,7 @@ def _is_formula(text: str) -> bool:
 def cell_of(
     value: Any, text_of: Callable[[Any], str], *, escape_formulas: bool = True, delimiter: str = ","
 ) -> str:
-    """Return one cell of `csv`, and warn if that changes its text."""
+    """Return one cell of `csv`."""
     if value is None:
         return ""
     if type(value) is str:
@@ -119,7 +109,6 @@ def cell_of(
     else:
         text = text_of(value)
     if escape_formulas and type(value) is not float and _is_formula(text):
-        warn(_ESCAPED, kind="escaped formula")
         text = "'" + text
     needs_quotes = delimiter in text or _QUOTED.search(text)
     return '"' + text.replace('"', '""') + '"' if needs_quotes else text

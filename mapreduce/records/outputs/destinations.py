@@ -105,6 +105,10 @@ def styled(destination: Destination, style: Style, workers: Workers | None = Non
 
         return ParquetParts(destination, style, workers)
     if style.dialect:
+        from mapreduce.records.outputs.csv_parts import CsvDrafts
+
+        return CsvDrafts(destination, style, workers)
+    if style.has_layout:
         from mapreduce.records.outputs.csv_parts import CsvParts
 
         return CsvParts(destination, style, workers)

@@ -32,7 +32,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from mapreduce.context import task
 from mapreduce.errors import EnvironmentFailed, JobError
 from mapreduce.records.inputs.names import is_url, one_line
-from mapreduce.records.outputs.part_layouts import UNFINISHED, layout_of
+from mapreduce.records.outputs.part_layouts import UNFINISHED, columns_in, layout_of
 from mapreduce.records.outputs.part_workers import EachPart, Workers
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import Destination, OutputWrapper
@@ -134,18 +134,20 @@ class FinishedParts(WaitingParts):
         with writing(self.path):
             # An empty file comes from a task without a table to learn the columns from.
             layouts = {part: layout for part in sorted(self._committed) if (layout := self._layout(part))}
-            different = set(layouts.values())
+            columns = {part: columns_in(layout) for part, layout in layouts.items()}
+            different = set(columns.values())
             if len(different) > 1 or UNFINISHED in different:
-                self._unify(layouts)
-        self._publish(list(layouts))
+                self._unify(columns)
+            self._publish(layouts)
         self._place.finish()
 
     def _unify(self, layouts: Mapping[int, bytes]) -> None:
         """Survey and rewrite parts, given with the digests of their layouts."""
         raise NotImplementedError
 
-    def _publish(self, parts: Sequence[int]) -> None:
-        for part in parts:
+    def _publish(self, layouts: Mapping[int, bytes]) -> None:
+        """Publish parts, given with the layouts that they had before any was rewritten."""
+        for part in layouts:
             self._place.commit(part, self._committed[part])
 
     def _layout(self, part: int) -> bytes:

@@ -1,30 +1,34 @@
 """The digest by which a publisher tells whether parts have equal columns and types, without reading them.
 
+Its last bit tells whether a part of CSV has an escaped formula, which the part's name must record.
+
 Shell: reads parts.
 """
 
 from __future__ import annotations
 
 import os
+import re
 from typing import BinaryIO
 
 from xxhash import xxh3_128_digest
 
 from mapreduce.records.outputs.styles import PARQUET, Style, style_of
 
-__all__ = ["PLACEHOLDER_FIELD", "UNFINISHED", "layout_in", "layout_of"]
+__all__ = ["PLACEHOLDER_FIELD", "UNFINISHED", "columns_in", "has_escapes", "layout_in", "layout_of"]
 
 # Parquet has no struct without fields. A task that has seen only {} adds this one, and publishing removes it.
 PLACEHOLDER_FIELD = b"#ringreduce.none"
 UNFINISHED = PLACEHOLDER_FIELD
 """In place of a digest: the part must be rewritten, even if all others are like it."""
 _SCHEMA_KEY = b"ARROW:schema"
+SEARCHED_BYTES = 256 << 10
 
 
 def layout_of(path: str, out_format: str) -> bytes:
-    """Return 16 bytes for a part's layout; none if it is empty, or its style needs no common layout."""
+    """Return 16 bytes for a part's layout; none if it is empty, or its style has no need of them."""
     style = style_of(out_format or "text")
-    if style.in_folders or not (style.format == PARQUET or style.dialect) or not os.path.getsize(path):
+    if not style.has_layout or not os.path.getsize(path):
         return b""
     with open(path, "rb") as file:
         return layout_in(file, style)
@@ -32,15 +36,48 @@ def layout_of(path: str, out_format: str) -> bytes:
 
 def layout_in(file: BinaryIO, style: Style) -> bytes:
     """Like `layout_of`, for an open part that is not empty."""
+    if not style.has_layout:
+        return b""
+    layout: bytes | None = b""
     if style.format == PARQUET:
         layout = _final_schema(file)
     elif style.dialect:
         from mapreduce.records.columns.csv_drafts import final_header
 
         layout = final_header(style, file)
-    else:
-        return b""
-    return UNFINISHED if layout is None else xxh3_128_digest(layout)
+    if layout is None:
+        return UNFINISHED
+    digest = xxh3_128_digest(layout)
+    return digest[:-1] + bytes([digest[-1] & ~1 | _finds_escapes(file, style)])
+
+
+def has_escapes(layout: bytes) -> bool:
+    """Whether a finished part with this layout may have an escaped formula."""
+    return bool(layout and layout[-1] & 1)
+
+
+def columns_in(layout: bytes) -> bytes:
+    """Return what is equal in the layouts of parts that have equal columns and types."""
+    return layout if layout == UNFINISHED else layout[:-1]
+
+
+def _finds_escapes(file: BinaryIO, style: Style) -> bool:
+    """It may also find what only looks like one, within a cell. Readers leave that as it is."""
+    if not (delimiter := style.delimiter_if_escaping):
+        return False
+    before = re.escape(delimiter.encode(errors="surrogateescape")[-1:])
+    escape = re.compile(rb"""'(?<=[%b"\n]')['=+\-@\t\r\n]""" % before)
+    file.seek(0)
+    if style.compress:
+        from mapreduce.records.inputs.compression import decompressed
+
+        file = decompressed(file, style.compress, "a part of the output")
+    end = b"\n"
+    while block := file.read(SEARCHED_BYTES):
+        if escape.search(end + block[:2]) or (b"'" in block and escape.search(block)):
+            return True
+        end = (end + block[-2:])[-2:]
+    return False
 
 
 def _final_schema(file: BinaryIO) -> bytes | None:

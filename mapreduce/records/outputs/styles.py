@@ -10,7 +10,7 @@ divides them (`mapreduce.records.outputs.by_key`). For `in-folders`, see
 from __future__ import annotations
 
 import re
-from itertools import product
+from itertools import product, starmap
 from typing import Final, NamedTuple
 
 from mapreduce.errors import UsageError
@@ -18,6 +18,7 @@ from mapreduce.errors import UsageError
 __all__ = [
     "COMPRESSIONS",
     "CSV_HEADER",
+    "ESCAPED",
     "FOLDER_COLUMN",
     "OBJECTS",
     "OUT_FORMATS",
@@ -27,6 +28,7 @@ __all__ = [
     "UPDATING",
     "Dialect",
     "Style",
+    "is_escaped_part",
     "is_part",
     "is_style",
     "style_of",
@@ -45,8 +47,12 @@ _IN_FOLDERS: Final = "in-folders"
 REPLACING: Final = "replacing"
 UPDATING: Final = "updating"
 FOLDER_COLUMN: Final = "#ringreduce.folder"
-_PART: Final = r"part-\d{5,}(\.by(-[a-z]+)+)?(\.gz|\.zst|\.parquet)?"
-_DRAFT: Final = r"(draft-([01])([01])([01])-(10[0-9a-f]{4}|[0-9a-f]{1,5}))(?:\+(gzip|zstd))?"
+ESCAPED: Final = ".escaped"
+"""In the name of a part of CSV, it records that formulas have got an apostrophe."""
+_PART: Final = r"part-\d{5,}(\.by(-[a-z]+)+)?(\.escaped)?(\.gz|\.zst|\.parquet)?"
+_CODE_POINT: Final = "(10[0-9a-f]{4}|[0-9a-f]{1,5})"
+_DRAFT: Final = rf"(draft-([01])([01])([01])-{_CODE_POINT})(?:\+(gzip|zstd))?"
+_LINES_OF_CELLS: Final = rf"lines(?:\+(gzip|zstd))?\+cells-{_CODE_POINT}"
 
 
 class Dialect(NamedTuple):
@@ -85,6 +91,7 @@ class Style(NamedTuple):
         in_folders: Each row comes with the name of its folder, as its key or in the `FOLDER_COLUMN`.
         table_mode: With `REPLACING`, only the folders that get rows are replaced. `UPDATING` adds that the
             rows come from the same table, so the job must not be applied twice.
+        cell_delimiter: The `lines` are CSV with this delimiter, and with escaped formulas.
     """
 
     format: str = "text"
@@ -92,11 +99,13 @@ class Style(NamedTuple):
     by_key: bool = False
     in_folders: bool = False
     table_mode: str = ""
+    cell_delimiter: str = ""
 
     def __str__(self) -> str:
         """Return the style as one word."""
         words = (self.format, self.compress, self.by_key * _BY_KEY, self.in_folders * _IN_FOLDERS)
-        return "+".join(filter(None, (*words, self.table_mode)))
+        cells = self.cell_delimiter and f"cells-{ord(self.cell_delimiter):x}"
+        return "+".join(filter(None, (*words, self.table_mode, cells)))
 
     @property
     def is_divided(self) -> bool:
@@ -111,12 +120,25 @@ class Style(NamedTuple):
         return Dialect(found[2] == "1", found[3] == "1", found[4] == "1", chr(int(found[5], 16)))
 
     @property
+    def delimiter_if_escaping(self) -> str:
+        """The delimiter, if the parts are CSV whose formulas are escaped; else ""."""
+        if dialect := self.dialect:
+            return dialect.delimiter if dialect.escape_formulas else ""
+        return "," if self.format in ("csv", CSV_HEADER) else self.cell_delimiter
+
+    @property
+    def has_layout(self) -> bool:
+        """Whether the publisher needs to know each part's `mapreduce.records.outputs.part_layouts`."""
+        may_matter = self.format == PARQUET or self.dialect or self.delimiter_if_escaping
+        return bool(may_matter) and not self.is_divided
+
+    @property
     def ending(self) -> str:
         """What the names of files end in: "", ".gz", ".zst" or ".parquet", which is compressed inside."""
         return ".parquet" if self.format == PARQUET else COMPRESSIONS.get(self.compress, "")
 
 
-_FORMS: Final = map(Style._make, product(OUT_FORMATS, ("", *COMPRESSIONS), (False, True), [False], [""]))
+_FORMS: Final = starmap(Style, product(OUT_FORMATS, ("", *COMPRESSIONS), (False, True)))
 _STYLES: Final = {str(style): style for style in _FORMS if not (style.by_key and style.format in _WITH_NAMES)}
 STYLES: Final = frozenset(_STYLES)
 
@@ -151,6 +173,8 @@ def is_style(word: str) -> bool:
 
 
 def _parsed(word: str) -> Style | None:
+    if word.startswith("lines+") and (cells := re.fullmatch(_LINES_OF_CELLS, word)):
+        return Style("lines", cells[1] or "", cell_delimiter=chr(int(cells[2], 16)))
     rest, _, mode = word.rpartition("+")
     if mode in (REPLACING, UPDATING) and rest.endswith(f"+{_IN_FOLDERS}"):
         whole = _parsed(rest)
@@ -167,3 +191,13 @@ def _parsed(word: str) -> Style | None:
 def is_part(name: str) -> bool:
     """Tell whether a job gives this name to a part."""
     return re.fullmatch(_PART, name) is not None
+
+
+def is_escaped_part(path: str) -> bool:
+    """Tell whether a file's name records that its formulas are escaped."""
+    if ESCAPED not in path:
+        return False
+    if path.startswith(("http://", "https://")):
+        path = path.partition("?")[0]
+    # Its user may have added an ending, such as `.csv`.
+    return re.search(r"(^|[/:])part-\d{5,}[-.a-z]*\.escaped(\.\w+)*\Z", path) is not None

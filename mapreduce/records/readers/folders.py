@@ -27,7 +27,7 @@ _FOLDER = re.compile(r"([^=?&]+)=(.*)", re.DOTALL)
 NULL_FOLDER = "__HIVE_DEFAULT_PARTITION__"
 _INTEGER = re.compile(r"-?[0-9]{1,18}")
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
-_RECORD = re.compile(r"/part-\d{5,}\.by-([-a-z]+)(\.\w+)?\Z")
+_RECORD = re.compile(r"/part-\d{5,}\.by-([-a-z]+)(\.\w+)*\Z")
 _UNRECORDED = "any"
 TYPE_OF_WORD: Mapping[str, type] = {
     kind.__name__.lower(): kind for kind in (str, int, float, bool, date, datetime, Decimal)

@@ -28,9 +28,11 @@ from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.plan import Split
 from mapreduce.records.inputs.names import is_remote, shown
 from mapreduce.records.inputs.streams import first_bytes
+from mapreduce.records.outputs.styles import is_escaped_part
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, selected
 from mapreduce.records.readers.decoded_lines import TextBatch
+from mapreduce.records.readers.escaped_cells import UnescapingParser, with_unescaped_names
 from mapreduce.records.readers.headers import (
     LINES_BEHIND,
     Beginning,
@@ -89,6 +91,8 @@ class Csv:
         all_columns: It lists every column that any of the files has. If `columns` or `types` names one that a
             file lacks, it is None in that file's rows.
         inferred: The types of these columns come from a sample. `read_csv` sets it.
+        keep_apostrophes: True keeps the apostrophes that ringreduce has written before formulas, in parts
+            named like `part-00000.escaped`. Those of other files always stay.
     """
 
     delimiter: str = ","
@@ -113,6 +117,7 @@ class Csv:
     all_columns: Sequence[str] = field(default=(), hash=False)
     inferred: Sequence[str] | None = None
     escape_only_in_quotes: bool = field(default=False, kw_only=True)
+    keep_apostrophes: bool = field(default=False, kw_only=True)
 
     gives_pairs: ClassVar[bool] = False
     batch_kinds: ClassVar[tuple[str, ...]] = ("records", "text")
@@ -225,7 +230,11 @@ def row_batches(
                 task.counters[EMPTY_ROWS] += beginning.empty_rows
             if beginning.is_spaced:
                 task.counters[SPACED] += 1
-        parser = parser_of(settings, beginning)
+        if is_escaped_part(split.name) and not settings.keep_apostrophes:
+            named = with_unescaped_names(beginning) if settings.header is True else beginning
+            parser: Parser = UnescapingParser(parser_of(settings, named))
+        else:
+            parser = parser_of(settings, beginning)
         if settings.splittable:
             for chunk in _chunks(decoded, skipped):
                 yield RowBatch(parser, split.name, chunk, parser.rows_in_batch(chunk.text, chunk.lines))

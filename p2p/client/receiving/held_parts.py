@@ -42,9 +42,9 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec import structs
 
 from mapreduce.records.inputs.positions import PositionedFile
-from mapreduce.records.outputs.part_layouts import UNFINISHED
+from mapreduce.records.outputs.part_layouts import UNFINISHED, columns_in
 from mapreduce.records.outputs.staging import StagedPart
-from mapreduce.records.outputs.styles import PARQUET, Style
+from mapreduce.records.outputs.styles import Style
 from p2p.blocks import DIGEST_BYTES
 from p2p.client.files import FileClient
 from p2p.client.receiving.delivery_client import DeliveryClient
@@ -92,7 +92,7 @@ class HeldParts:
     def are_final(self, rows: Sequence[PartRow], style: Style) -> bool:
         """Whether all parts are held, and none needs rewriting to get the layout of the others."""
         taken = self.take(rows, style)
-        layouts = {part.schema for part in taken.values() if part.schema}
+        layouts = {columns_in(part.schema) for part in taken.values() if part.schema}
         return len(taken) == len(rows) and len(layouts) <= 1 and UNFINISHED not in layouts
 
     def _take(self, rows: Sequence[PartRow], style: Style) -> dict[int, StagedPart]:
@@ -105,20 +105,19 @@ class HeldParts:
             for row in rows
             if not row.size_bytes or all(one.holders for one in row.stored if one.size_bytes)
         ]
-        has_layout = style.format == PARQUET or style.dialect is not None
         taken = [part for part in parts if not part.row.size_bytes]
         whole = [part for part in parts if part.row.size_bytes and len(part.nearby.parts) == 1]
         sliced = [part for part in parts if part.row.size_bytes and len(part.nearby.parts) > 1]
         for part in whole:
             digest = part.nearby.parts[0].digest
-            if digest and not has_layout and part.row.size_bytes <= _block_bytes(part):
+            if digest and not style.has_layout and part.row.size_bytes <= _block_bytes(part):
                 part.nearby = replace(part.nearby, digests=[BlockDigests(digest, digest)])
         if unread := [part for part in whole if not part.nearby.digests]:
             # Peers refuse if the key may only observe.
             with suppress(RequestRefused), DeliveryClient(client.keys, client.addresses) as asking:
                 self._describe(asking, unread, style)
         taken += [part for part in whole if part.nearby.digests]
-        if not has_layout and sum(part.row.size_bytes for part in sliced) <= MAX_GATHERED_BYTES:
+        if not style.has_layout and sum(part.row.size_bytes for part in sliced) <= MAX_GATHERED_BYTES:
             self._gather(sliced)
             taken += sliced
         self._held = {f"held-{part.row.part}": part for part in taken}

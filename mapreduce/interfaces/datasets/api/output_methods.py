@@ -6,16 +6,16 @@ Shell: they run jobs.
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import (
     TYPE_CHECKING,
     Any,
 )
 
+from mapreduce.errors import JobDefinitionError
 from mapreduce.interfaces.datasets.api.acting import action
 from mapreduce.interfaces.datasets.api.other_keywords import with_hints_in_methods
 from mapreduce.interfaces.datasets.logical.nodes import Node
-from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
     FilePath = str | os.PathLike[str]
@@ -97,11 +97,12 @@ class OutputMethods:
             header: True begins each part with the names of the columns.
             delimiter: It must be one character. The default is a tab if the path ends in .tsv, else a comma.
             escape_formulas: True puts an apostrophe before text that a spreadsheet would run as a formula,
-                such as "=1+1". A warning reports such cells.
+                such as "=1+1". A part with such a cell is named like `part-00000.escaped`, and our readers
+                remove the apostrophe from it.
             partition_by, replace_partitions, folder_types: They work as in `write_parquet`.
         """
-        if isinstance(header, list | tuple) and header:
-            warn("write_csv: header= takes True or False, so the names stay; rename columns in a map")
+        if isinstance(header, Collection) and header:
+            raise JobDefinitionError("write_csv: header= takes True or False; rename columns in a map")
         out_format = "csv-header" if header else "csv"
         with action() as session:
             from mapreduce.interfaces.datasets.running import writing
@@ -179,7 +180,8 @@ class OutputMethods:
                 column. A list of columns gives nested folders. `overwrite` replaces all folders.
             replace_partitions: True replaces only the innermost folders that get rows, and keeps all others.
                 It creates a missing table.
-            folder_types: The table records these types of its folder columns, such as `{"day": str}`.
+            folder_types: The values of folder columns are converted to these types, such as `{"day": str}`.
+                The table records their types in any case.
         """
         with action() as session:
             from mapreduce.interfaces.datasets.running import writing

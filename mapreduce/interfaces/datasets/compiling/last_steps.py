@@ -81,7 +81,9 @@ class LastSteps(FlowClosing):
             gives = _FOLDER_FORMS.get(style.format, "keyed")
             return self.own_step(flow) if flow.has_tables else self._as_parts(flow, gives), out_format
         if flow.stages and flow.stages[-1].call.method == "csv":
-            return self._mapped(flow, "rows"), "lines"
+            lines = flow.stages[-1].call.function
+            style = Style("lines", cell_delimiter=lines.delimiter if lines.escape_formulas else "")
+            return self._mapped(flow, "rows"), str(style)
         if Style(out_format).dialect:
             return self.own_step(flow) if flow.has_tables else self._as_parts(flow, "rows"), out_format
         writes_tables = flow.has_tables and not (flow.is_picked and out_format in _PAIR_FORMATS)

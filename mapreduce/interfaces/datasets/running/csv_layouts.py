@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from typing import Any
 
 from mapreduce.interfaces.datasets.api.verbs import own
-from mapreduce.interfaces.datasets.columns.escaped_cells import Unescaped
 from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
 from mapreduce.interfaces.datasets.compiling.flows import RightTable
 from mapreduce.interfaces.datasets.logical.nodes import (
@@ -24,7 +23,6 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     Joined,
     Kept,
     Lease,
-    Mapped,
     Node,
     Read,
     Summary,
@@ -35,7 +33,7 @@ from mapreduce.interfaces.datasets.running import actions
 from mapreduce.interfaces.datasets.running.groundwork import Groundwork, needing_jobs
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.records.columns.csv_drafts import with_text_names
-from mapreduce.records.columns.plain_rows import Names, check_width, row_of
+from mapreduce.records.columns.plain_rows import check_width, row_of
 from mapreduce.records.inputs.names import (
     is_ring,
     is_shared_url,
@@ -66,7 +64,7 @@ def takes_drafts(session: Session, end: Node, path: str, style: Dialect) -> bool
     """An output at a URL may not fit where rows are kept, and other clusters keep them on this machine."""
     is_at_url = not is_ring(path) and local_directory(path) is None
     is_other_cluster = not (session.engine.is_local or session.engine.outlives_client)
-    if _is_stored(end) or not (is_at_url or is_other_cluster):
+    if isinstance(end, Kept) or not (is_at_url or is_other_cluster):
         return False
     if not _may_cut_parts(session, end, style):
         return True
@@ -119,7 +117,7 @@ def _may_have_tables(session: Session, end: Node) -> bool:
 
 def with_one_layout(session: Session, ends: list[Node], lease: Lease, style: Dialect) -> list[Node]:
     may_need_quotes = _may_need_quotes(ends, style)
-    stored = [end if _is_stored(end) else kept(end, lease, is_whole=True) for end in ends]
+    stored = [end if isinstance(end, Kept) else kept(end, lease, is_whole=True) for end in ends]
     layouts = []
     for output, node in enumerate(stored):
         layout = Layout(output)
@@ -131,8 +129,8 @@ def with_one_layout(session: Session, ends: list[Node], lease: Lease, style: Dia
         widest = max(widest, found["widest"])
         check_width(len(columns[found["output"]]), widest)
     formatted: list[Node] = []
-    for end, node, found_names in zip(ends, stored, columns, strict=True):
-        names = tuple(found_names) or _header_without_rows(end, style)
+    for node, found_names in zip(stored, columns, strict=True):
+        names = tuple(found_names)
         needs_quotes = may_need_quotes and len(names) == 1
         lines = CsvLines(names, style.has_header, style.escape_formulas, needs_quotes, style.delimiter)
         if style.fits_engine and not needs_quotes:
@@ -141,23 +139,6 @@ def with_one_layout(session: Session, ends: list[Node], lease: Lease, style: Dia
             rows = own(node, "fold", iter, "write()", lines.fit_for_rows)
             formatted.append(own(rows, "csv", lines, "write()"))
     return formatted
-
-
-def _is_stored(end: Node) -> bool:
-    """Whether these are the rows of a keep, whose parts the output is to have."""
-    return isinstance(_before_unescaping(end), Kept)
-
-
-def _header_without_rows(end: Node, style: Dialect) -> Names:
-    """An empty join or summary has columns, which `Unescaped` cannot pass on unless they are in a table."""
-    given = _before_unescaping(end)
-    columns = columns_of(given) if given is not end and agree_on_columns([given], style) else None
-    return tuple(columns.types) if columns else ()
-
-
-def _before_unescaping(end: Node) -> Node:
-    only_unescapes = isinstance(end, Mapped) and isinstance(end.stage.call.function, Unescaped)
-    return end.parents[0] if only_unescapes else end
 
 
 def _knows_columns(node: Node) -> bool:

@@ -15,7 +15,6 @@ from typing import Any
 
 from mapreduce.errors import JobDefinitionError, OutputError, RingreduceError, UsageError
 from mapreduce.interfaces.datasets.api.verbs import own
-from mapreduce.interfaces.datasets.columns.escaped_cells import Unescaped
 from mapreduce.interfaces.datasets.columns.guessed import guessed_in
 from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
 from mapreduce.interfaces.datasets.compiling.compiler import Compiler
@@ -41,7 +40,7 @@ from mapreduce.interfaces.datasets.running.csv_layouts import (
 from mapreduce.interfaces.datasets.running.groundwork import Groundwork, find_layouts, needing_jobs
 from mapreduce.interfaces.datasets.running.rechecking import freeze_overwritten_keeps
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
-from mapreduce.interfaces.datasets.sources.table_files import types_recorded_in, warn_of_slips
+from mapreduce.interfaces.datasets.sources.table_files import warn_of_slips
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.packing.specs.options import checked
 from mapreduce.planned import Keep
@@ -136,9 +135,7 @@ def write(
     if overwrite:
         for path, dataset in zip(paths, datasets, strict=True):
             check_folder_columns_are_read(session, dataset, path, partition_by)
-    if out_format == "lines":
-        _warn_of_misleading_names(session, paths, compress)
-
+    _check_names(paths, files)
     if len(paths) > 1:
         _announce_detour(session, paths, "write one dataset at a time")
 
@@ -152,14 +149,9 @@ def write(
     if partition_by:
         part_format = {PARQUET: PARQUET, "jsonl": OBJECTS}.get(out_format, str(style))
         options = replace(options, out_format=str(Style(part_format, in_folders=True, table_mode=table_mode)))
-        if folder_types is None and (replace_partitions or _rewrites_typed_table(session, paths[0], inputs)):
-            folder_types = {}
-        types = () if folder_types is None else declared_types(partition_by, folder_types)
+        types = declared_types(partition_by, {} if folder_types is None else folder_types)
         naming = FolderOfRow(partition_by, as_pair=out_format != PARQUET, types=types)
         ends = [_with_folders(end, naming) for end in ends]
-    # With `by_key`, unescaping would rename files.
-    if out_format in ("csv", CSV_HEADER) and escape_formulas and (overwrite or table_mode) and not by_key:
-        ends = [_escaped_once(end, path, partition_by) for end, path in zip(ends, paths, strict=True)]
     replaces_input = overwrite or table_mode == UPDATING
     with ExitStack() as guards:
         if overwrite and is_ring(paths[0]):
@@ -212,19 +204,6 @@ def _check_kept_rows(session: Session, paths: list[str], datasets: list[Node], o
             check_not_outdated(shown(without_secrets(path)), outdated)
         else:  # only the job learns which folders get rows
             note_outdated(outdated)
-
-
-def _escaped_once(end: Node, path: str, partition_by: Names) -> Node:
-    """Keep the apostrophes of a CSV table from adding up, if these rows come from it."""
-    reads = [node for node in in_order([end]) if isinstance(node, Read) and node.has_csv_rows]
-    if not any(may_read(given, path) for given in _inputs_of(reads)):
-        return end
-    unescape = Unescaped(in_folders=bool(partition_by))
-    return own(end, "map", unescape, "write()", unescape.of_table)
-
-
-def _rewrites_typed_table(session: Session, path: str, inputs: Sequence[str]) -> bool:
-    return bool(types_recorded_in(session, [given for given in inputs if may_read(given, path)]))
 
 
 def write_as(
@@ -353,14 +332,20 @@ def _formatted(compiler: Compiler, flows: Sequence[Flow], options: _WriteOptions
     return written
 
 
-def _warn_of_misleading_names(session: Session, paths: Sequence[str], compress: str | None) -> None:
+def _check_names(paths: Sequence[str], style: Style) -> None:
+    """Refuse an output whose name promises another format or a compression."""
     for path in paths:
         ending = os.path.splitext(path.rstrip("/"))[1].lower()
-        if meant := _FORMAT_OF_ENDING.get(ending):
-            session.tell(f"warning: {path} gets lines of text, whatever its name; pass out_format={meant!r}")
-        elif ending in COMPRESSIONS.values() and not compress:
+        if style.format == "lines" and (meant := _FORMAT_OF_ENDING.get(ending)):
+            raise UsageError(
+                f"{shown(path)} would get lines of text, whatever its name; pass out_format={meant!r}, "
+                "or choose another name"
+            )
+        if ending in COMPRESSIONS.values() and not style.compress:
             codec = codec_of(path.rstrip("/"))
-            session.tell(f"warning: {path} is not compressed, whatever its name; pass compress={codec!r}")
+            raise UsageError(
+                f"{shown(path)} would not be compressed; pass compress={codec!r}, or choose another name"
+            )
 
 
 def _announce_detour(session: Session, paths: Sequence[str], remedy: str) -> None:

@@ -21,10 +21,10 @@ from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Read
 from mapreduce.interfaces.datasets.sources.json_sampling import has_lines, is_output_on_ring, sampled_json
-from mapreduce.interfaces.datasets.sources.sample_positions import evenly_spaced, needs_peers
+from mapreduce.interfaces.datasets.sources.sample_positions import needs_peers
 from mapreduce.interfaces.datasets.sources.sampling import folder_examples, readable_files, settled_csv
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
-from mapreduce.interfaces.datasets.sources.table_files import types_recorded_in
+from mapreduce.interfaces.datasets.sources.table_files import file_sizes, types_recorded_in
 from mapreduce.interfaces.sessions.remedies import respell_remedies
 from mapreduce.interfaces.sessions.session import current_session
 from mapreduce.records.inputs.split_planning import paths_of
@@ -49,7 +49,7 @@ def read_csv(
     types: Mapping[str, type] | None = None,
     split_bytes: int | None = None,
     whole_files: bool | None = None,
-    folder_columns: bool = False,
+    folder_columns: bool = True,
     **options: Any,
 ) -> Dataset[Row]:
     """Return a dataset of the rows of CSV files, as dicts.
@@ -64,8 +64,8 @@ def read_csv(
 
     Args:
         inputs, split_bytes, whole_files: They work as in `read`.
-        folder_columns: True adds columns from folder names such as `year=2026/` to each row. By default, they
-            are added only if `columns`, `types` or a later method names one of them.
+        folder_columns: Folder names such as `year=2026/` give each row a column. With False, such columns are
+            added only if `columns`, `types` or a later method names one of them.
         columns: Only these columns are read, in this order. The default is every column that any file has.
         types: Give `{column: type}` for columns whose type you want to choose. Besides the four types above,
             you can choose date, datetime and Decimal.
@@ -101,7 +101,9 @@ def read_csv(
     if settled.folders:
         recorded = types_recorded_in(session, paths)
         node.folder_types = {name: kind for name, kind in recorded.items() if name in settled.folders}
-    node = _in_folders(node, settled.folders, always=folder_columns or is_declared)
+    node = _in_folders(
+        node, settled.folders, always=bool(settled.folders) and (folder_columns or is_declared)
+    )
     return Dataset(with_guesses(node, settled.guessed))
 
 
@@ -111,7 +113,7 @@ def read_json(
     lines: bool | None = None,
     split_bytes: int | None = None,
     whole_files: bool | None = None,
-    folder_columns: bool = False,
+    folder_columns: bool = True,
     **options: Any,
 ) -> Dataset[Row]:
     """Return each line of JSON Lines, or each element of a JSON array. Values keep their JSON types.
@@ -157,13 +159,14 @@ def read_json(
     node.find_columns = lambda: _json_columns(reader, sample().columns)
     node.find_dates = lambda: sample().dates_in_text(reader)
     node.find_date_gaps = lambda: sample().gaps_among_dates(reader)
-    folders = folder_examples(file.name for file in evenly_spaced(files))
+    unopened = file_sizes(session, on_peers) if folder_columns else {}
+    names = [*(file.name for file in files), *unopened]
+    folders = folder_examples(names)
     declared = folders.keys() & {*(reader.columns or ()), *(reader.types or ())}
     is_declared = bool(declared) and not declared <= (sample().columns or Columns({})).types.keys()
-    node.folder_types = agreed_types(file.name for file in files)
-    if folder_columns:
-        node.folder_types |= types_recorded_in(session, on_peers)
-    return Dataset(_in_folders(node, folders, always=folder_columns or is_declared))
+    node.folder_types = agreed_types(names)
+    may_have_folders = bool(folders or (on_peers and not unopened))
+    return Dataset(_in_folders(node, folders, always=may_have_folders and (folder_columns or is_declared)))
 
 
 @contextmanager
