@@ -64,7 +64,7 @@ def write_reviews(folder: Path, count: int, day: int) -> None:
 
 @pytest.mark.slow
 def test_the_examples_pay_for_each_row_once(tmp_path: Path) -> None:
-    first, paths, mended, redone, limited = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+    first, paths, sample, mended, redone, limited = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
     write_reviews(tmp_path, 20, day=1)
     (tmp_path / "openai.py").write_text(OPENAI)
     assert calls_of(tmp_path, first, "") == 20
@@ -77,6 +77,16 @@ def test_the_examples_pay_for_each_row_once(tmp_path: Path) -> None:
     assert calls_of(tmp_path, option.sub(pasted, mended)) == 2
     assert calls_of(tmp_path, redone.replace("redo=", f"{pasted}, redo=")) == 2
     assert calls_of(tmp_path, limited) == 24
+
+    (tmp_path / "sampled").mkdir()
+    calls = []
+    for numbers in (range(100, 300), range(300), range(100)):  # it grows at the front, and then shrinks
+        rows = "".join(f"{number},review {number}\n" for number in numbers)
+        (tmp_path / "sampled/reviews.csv").write_text(f"id,text\n{rows}")
+        calls.append(calls_of(tmp_path / "sampled", sample))
+    assert calls[0] in range(10, 30)
+    assert calls[1] in range(1, 20)
+    assert calls[2] == 0
 
     (tmp_path / "talks").mkdir()
     for name in ("a.wav", "b.wav"):

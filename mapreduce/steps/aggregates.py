@@ -30,8 +30,8 @@ from mapreduce.records.columns.reduction import Observe, Reduction
 from mapreduce.records.columns.schemas import beyond_floats, is_blank
 from mapreduce.records.columns.shuffle import rounds
 from mapreduce.steps.accumulators import accumulator
-from mapreduce.steps.column_sums import Groups, final_sums, with_room
-from mapreduce.steps.operations import Aggregate, CountDistinct, Distinct, Top, check_same_columns
+from mapreduce.steps.column_sums import Groups, final_sums, only_decimal_mean, with_room
+from mapreduce.steps.operations import ONLY_MEAN, Aggregate, CountDistinct, Distinct, Top, check_same_columns
 
 SAMPLED_FROM_ROWS = 20_000
 # If every row occurs twice, 94% of a sample of one row in eight are distinct.
@@ -199,8 +199,11 @@ class AggregateColumns(Reduction):
             counts = groups.add(numbers(state.pop("count"), np.int64))
             if name is None or function == "count":
                 columns[result] = array_of(counts)
+                continue
+            sums = self._deciding(prefix, state)
+            if result == ONLY_MEAN and sums.keys() == {"decimal"}:
+                columns[result] = only_decimal_mean(sums["decimal"], groups, int(counts[0]))
             else:
-                sums = self._deciding(prefix, state)
                 columns[result] = final_sums(name, sums, groups, counts, mean=function == "mean")
         return table_of(columns)
 

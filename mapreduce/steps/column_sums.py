@@ -31,7 +31,7 @@ from mapreduce.records.columns.arrays import (
     table_of,
 )
 from mapreduce.records.columns.ordering import stable_order
-from mapreduce.steps.sums import too_large, total
+from mapreduce.steps.sums import decimal_mean, too_large, total
 
 LOW = (1 << 32) - 1
 # Splitting larger floats could overflow, so they stay terms of their own.
@@ -145,6 +145,12 @@ def final_sums(name: str, state: dict[str, Any], groups: Groups, counts: Numbers
     else:
         return pa.nulls(groups.total)
     return array_of(sums / np.maximum(counts, 1) if mean else sums, counts > 0)
+
+
+def only_decimal_mean(sums: Any, groups: Groups, count: int) -> pa.Array:
+    """Return the mean of the only group, as a column with just the digits that it needs."""
+    (exact,) = _decimal_sums(sums, groups).to_pylist()
+    return pa.array([decimal_mean(exact, count) if count else None])
 
 
 def filled(column: Any, dtype: Any) -> Numbers:

@@ -53,7 +53,6 @@ class CsvFields:
         counted: These columns are not numeric, but a blank field in them is null too.
         doubtful: These columns are compared as text, but may hold undeclared fields.
         blank_keys: In these key columns of a join, "" matches nothing.
-        is_from_parquet: All of the step's rows come from Parquet readers.
         remedy: Messages name this way to change a column's type.
     """
 
@@ -62,7 +61,6 @@ class CsvFields:
         step = step.without_sides()
         self._operation = operation = step.operation or Operation(key=())
         before = list(_readers_before(steps, step))
-        self.is_from_parquet = {hasattr(reader, "is_columnar") for reader in before if reader} == {True}
         self._is_from_csv = any(type(reader) is readers.Csv for reader in before)
         can_declare = any(hasattr(reader, "types") for reader in before)
         self.remedy = "the reader's types= or in a mapper" if can_declare else "a cast in a mapper"

@@ -2,6 +2,10 @@
 
 Both tables go through one shuffle, each with its own column names. The right rows of a key sort first and are
 held, on disk if they are many; its left rows stream past them.
+
+Equal numbers meet in one partition, whatever their types. If a reduce task finds unlike numbers in a key, it
+first surveys all its tables. The key then gets the type of the left table, in a right join that of the right
+one, and in an outer join one that holds both. Every partition gets every schema, so all choose alike.
 """
 
 from __future__ import annotations
@@ -9,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Iterator
 from contextlib import closing
 from functools import reduce
-from itertools import chain, pairwise
+from itertools import chain, combinations, groupby, pairwise, product, starmap
 from typing import TYPE_CHECKING
 
 import numpy as np
@@ -32,8 +36,9 @@ from mapreduce.records.columns.arrays import (
 from mapreduce.records.columns.blocks import packed, unpacked
 from mapreduce.records.columns.ordering import Sorted, check_key
 from mapreduce.records.columns.plain_rows import Names
-from mapreduce.records.columns.reduction import Reduction
-from mapreduce.records.columns.schemas import is_blank, marked_schema, unified
+from mapreduce.records.columns.reduction import Observe, Reduction, SurveyNeeded
+from mapreduce.records.columns.schemas import are_unlike_numbers, is_blank, marked_schema, unified
+from mapreduce.steps.number_keys import equals_in
 from mapreduce.steps.operations import LEFT, RIGHT, UNMATCHED, Join
 
 if TYPE_CHECKING:
@@ -65,6 +70,12 @@ def common_key(join: Join, left: pa.Field, right: pa.Field, remedy: str) -> pa.F
         raise join.key_types_differ(left.name, left.type, right.type, remedy) from None
 
 
+def _sides_of(table: pa.Table) -> list[int]:
+    """Return the sides whose columns a shuffled table has."""
+    names = table.column_names
+    return [side for side in (LEFT, RIGHT) if any(name.startswith(_PREFIXES[side]) for name in names)]
+
+
 def _spill(table: pa.Table, spill: SpilledBlocks) -> None:
     for some in slices(table, OUTPUT_BYTES):
         spill.add(0, memoryview(packed(some)))
@@ -91,14 +102,18 @@ class JoinColumns(Reduction):
         self._join = operation
         self._blank_keys = blank_keys
         self._remedy = remedy
-        self._key_types: dict[str, dict[int, pa.Field]] = {name: {} for name in self.key}
+        # For each key column and side, the types in which it has had values.
+        self._key_types: dict[str, dict[int, dict[pa.DataType, None]]] = {
+            name: {LEFT: {}, RIGHT: {}} for name in self.key
+        }
+        self._number_types: dict[str, pa.DataType] = {}  # of the columns with unlike numbers, once surveyed
         self._held_bytes = held_bytes
         self._new_spill = new_spill
 
     def prepare(self, table: pa.Table, input_name: str) -> pa.Table:
         side = self._join.side_of(input_name)
         has_key = can_match(table, self.key, self._blank_keys)
-        self._check_key_types(marked_schema(table.select(self.key)), side)
+        self._note_key_types(marked_schema(table.select(self.key)), [side])
         columns = {name: table[name] for name in self.key}
         for name in table.column_names:
             # Null columns cost nothing, and show the reducer that this side has a schema.
@@ -109,25 +124,66 @@ class JoinColumns(Reduction):
         table = table_of({**columns, _SIDE: array_of(sides)})
         return table if self._join.keeps(side) or has_key.all() else taken(table, np.flatnonzero(has_key))
 
+    def combined(self, tables: Iterator[pa.Table], size_bytes: int, observe: Observe) -> Iterator[pa.Table]:
+        # A round would give the keys of both sides one type.
+        for _, alike in groupby(tables, lambda table: table.select(self.key).schema):
+            yield from super().combined(alike, size_bytes, observe)
+
     def receive(self, table: pa.Table) -> pa.Table:
-        sides = [
-            side
-            for side in (LEFT, RIGHT)
-            if any(name.startswith(_PREFIXES[side]) for name in table.column_names)
-        ]
-        if len(sides) == 1:
-            self._check_key_types(table.schema, sides[0])
+        if self._number_types:
+            return self._converted(table)
+        if self._note_key_types(table.schema, _sides_of(table)) and self._unlike_columns():
+            raise SurveyNeeded
         return table
 
-    def _check_key_types(self, schema: pa.Schema, side: int) -> None:
-        """Refuse keys that do not mix before the shuffle does, which cannot name the tables."""
-        for name, fields in self._key_types.items():
+    def survey(self, tables: Iterator[pa.Table]) -> None:
+        for table in tables:
+            self._note_key_types(table.schema, _sides_of(table))
+        deciding = [side for side in (LEFT, RIGHT) if self._join.keeps(side)] or [LEFT]
+        for name in self._unlike_columns():
+            of_sides = self._key_types[name]
+            kinds = [kind for side in deciding for kind in of_sides[side]]
+            kinds = kinds or [*of_sides[LEFT], *of_sides[RIGHT]][:1]  # nothing can match
+            common = unified((pa.schema([(name, kind)]) for kind in kinds), self.key)
+            self._number_types[name] = common.types[0]
+
+    def _note_key_types(self, schema: pa.Schema, sides: list[int]) -> bool:
+        """Return whether a type is new. Refuse those that do not mix, as the shuffle cannot name tables."""
+        is_new = False
+        for name, of_sides in self._key_types.items():
             field = schema.field(name)
-            if is_blank(field) or (side in fields and fields[side] == field):
+            if is_blank(field) or all(field.type in of_sides[side] for side in sides):
                 continue
-            fields[side] = field
-            if len(fields) == 2:
-                common_key(self._join, fields[LEFT], fields[RIGHT], self._remedy)
+            is_new = True
+            for side in sides:
+                of_sides[side][field.type] = None
+            for left, right in product(of_sides[LEFT], of_sides[RIGHT]):
+                if not are_unlike_numbers(left, right):
+                    common_key(self._join, pa.field(name, left), pa.field(name, right), self._remedy)
+        return is_new
+
+    def _unlike_columns(self) -> list[str]:
+        kinds = {name: [*of_sides[LEFT], *of_sides[RIGHT]] for name, of_sides in self._key_types.items()}
+        return [name for name in self.key if any(starmap(are_unlike_numbers, combinations(kinds[name], 2)))]
+
+    def _converted(self, table: pa.Table) -> pa.Table:
+        """Give the keys their `_number_types`, and drop the rows that can then match nothing."""
+        for name, kind in self._number_types.items():
+            field = table.field(name)
+            if is_blank(field) or not are_unlike_numbers(field.type, kind):
+                continue
+            equals = equals_in(kind, table[name])
+            is_lost = is_valid(table[name]) & ~is_valid(equals)
+            is_left = numbers(table[_SIDE], np.int8) == LEFT
+            is_needed = np.where(is_left, self._join.how != "right", self._join.keeps(RIGHT))
+            if len(needed := np.flatnonzero(is_lost & is_needed)):
+                raise BadValue(
+                    f"join: the key {name!r} is {kind} in some rows, which cannot hold "
+                    f"{table[name][needed[0]].as_py()} of others; give it one type, with {self._remedy}"
+                )
+            table = table.set_column(table.schema.get_field_index(name), name, equals)
+            table = taken(table, np.flatnonzero(~is_lost)) if is_lost.any() else table
+        return table
 
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         held = None  # the right rows of the last key, which may continue in the next chunk

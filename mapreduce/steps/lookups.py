@@ -11,8 +11,16 @@ from mapreduce.records.columns.arrays import Numbers, array_of, compute, offsets
 from mapreduce.records.columns.key_index import KeyIndex
 from mapreduce.records.columns.ordering import check_key, stable_order, with_one_zero
 from mapreduce.records.columns.plain_rows import Names
-from mapreduce.records.columns.schemas import concatenated, conformed, marked_schema, with_unsigned
+from mapreduce.records.columns.schemas import (
+    are_unlike_numbers,
+    concatenated,
+    conformed,
+    is_blank,
+    marked_schema,
+    with_unsigned,
+)
 from mapreduce.steps.joins import can_match, common_key
+from mapreduce.steps.number_keys import equals_in
 from mapreduce.steps.operations import RIGHT, Join
 
 OUTPUT_BYTES = 8 << 20
@@ -47,19 +55,27 @@ class TableLookup:
         self._left_keys = self._keys = pa.schema([])
 
     def _build(self, left_keys: pa.Schema) -> None:
-        """Index the right keys in the type that they have in common with the left ones."""
+        """Index the right keys in the type that they have in common with the left ones.
+
+        Unlike numbers get the left type. Those that it lacks become null, and are never found.
+        """
         join = self._join
-        right = marked_schema(self._right.select(join.key))
-        fields = [common_key(join, one, right.field(one.name), "a cast") for one in left_keys]
+        right = self._right.select(join.key)
+        for at, left in enumerate(left_keys):
+            if are_unlike_numbers(left.type, right[at].type) and not is_blank(left):
+                right = right.set_column(at, left.name, equals_in(left.type, right[at]))
+        marked = marked_schema(right)
+        fields = [common_key(join, one, marked.field(one.name), "a cast") for one in left_keys]
         self._left_keys = left_keys
         keys = pa.schema(fields)
         unsigned = (left.name for left in left_keys if pa.types.is_uint64(left.type))
-        keys = with_unsigned(keys, [name for name in unsigned if not _has_negative(self._right[name])])
+        keys = with_unsigned(keys, [name for name in unsigned if not _has_negative(right[name])])
         if keys.equals(self._keys):
             return
         self._keys = keys
+        self._has_null_keys = any(column.null_count for column in right.columns)
         self._index = KeyIndex()
-        ids = self._index.add(conformed(self._right.select(join.key), keys))
+        ids = self._index.add(conformed(right, keys))
         count = self._index.count
         self._is_unique = count == len(ids)
         self._order = stable_order((ids, count))
@@ -80,6 +96,8 @@ class TableLookup:
             self._build(left_keys)
         keys = conformed(keys, self._keys)
         ids = self._index.find(keys)
+        if self._has_null_keys:
+            ids = np.where(can_match(keys, join.key, ()), ids, -1)
         if join.only_filters:
             yield taken(table, np.flatnonzero(ids >= 0 if join.semi else ids < 0))
             return

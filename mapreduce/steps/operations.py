@@ -24,6 +24,10 @@ LEFT = 1
 UNMATCHED = 2
 # The key that a mapper has added for `Rearrange`, which drops it again.
 COMPUTED_KEY = "#ringreduce.key"
+# A mean of this name has no key, and is a Decimal if it is that of decimals. Any other mean is a float: its
+# column would need one number of places for all groups.
+ONLY_MEAN = "#ringreduce.mean"
+_NUMBERS = frozenset({"bool", "int", "float", "Decimal"})
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -264,10 +268,11 @@ class Join(Operation):
         return None not in key and not (blank_keys and "" in [key[self.key.index(one)] for one in blank_keys])
 
     def check_key_types(self, left: Collection[Names], right: Collection[Names], remedy: str) -> None:
-        """Raise `BadValue` unless all keys have the same `type_names`: 2 would not match "2" or 2.0."""
+        """Raise `BadValue` unless all keys are numbers, or have the same `type_names`: 2 would miss "2"."""
         for at, column in enumerate(self.key):
             kinds = [sorted({names[at] for names in side}) for side in (left, right)]
-            if all(kinds) and len({*kinds[0], *kinds[1]}) > 1:
+            both = {*kinds[0], *kinds[1]}
+            if all(kinds) and len(both) > 1 and not both <= _NUMBERS:
                 raise self.key_types_differ(column, " or ".join(kinds[0]), " or ".join(kinds[1]), remedy)
 
     def key_types_differ(self, column: str, left: str, right: str, remedy: str) -> BadValue:

@@ -19,12 +19,11 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from xxhash import xxh3_64_intdigest
 
-from mapreduce.errors import BadValue
 from mapreduce.job import batch
 from mapreduce.records import compiled
 from mapreduce.records.columns.plain_rows import Names, Row, check_columns
 from mapreduce.records.values.columns import pack_column, unpack_column
-from mapreduce.records.values.keys import Pair, Partitions, normal_key, order_key
+from mapreduce.records.values.keys import Pair, Partitions, normal_key, order_key, unambiguous
 from mapreduce.records.values.keys import plain_form as plain_key
 from mapreduce.records.values.memory_sizes import LARGE_BYTES, chunks, large_bytes
 from mapreduce.steps.operations import (
@@ -50,8 +49,8 @@ if TYPE_CHECKING:
 CHUNK_VALUES = 4096
 # A join spills the right rows of one key beyond this weight. They take up to three times as much memory.
 MAX_RIGHT_BYTES = 16 << 20
-# One value may have two of these types, and is then two keys. Map tasks announce which they have seen.
-NOTED_KEY_TYPES = (int, float, date, datetime)
+# A date and its midnight are two keys. Map tasks announce which of these types they have seen.
+NOTED_KEY_TYPES = (date, datetime)
 Group = tuple[Any, Iterable[Any]]
 Cells = tuple[Any, ...]
 T = TypeVar("T", bound=Operation)
@@ -76,7 +75,6 @@ class PlainForm(ABC, Generic[T]):
         blank_keys: In these key columns of a join, "" matches nothing.
         remedy: Messages name this way to change a column's type.
         has_whole_input: The step reads files itself. Rows from other code may lack a column here and there.
-        is_from_columns: The rows come from Parquet, through the functions of a dataset.
         new_spill: It creates storage on disk for rows that do not fit in memory.
     """
 
@@ -84,7 +82,6 @@ class PlainForm(ABC, Generic[T]):
     blank_keys: Names = ()
     remedy = ""
     has_whole_input = True
-    is_from_columns = False
     warn: Callable[[str], object]
     new_spill: Callable[[], SpilledBlocks]
     sort_values: bool | Callable[[Any], Any] = False
@@ -128,31 +125,19 @@ class PlainForm(ABC, Generic[T]):
         if is_grouped and any(issubclass(kind, float) for kind in kinds):
             rows = _replaced(rows, name, float, lambda number: number or 0.0)  # -0.0 is in its group
         if name in self.operation.key and not self._is_typed:
-            self._see_key_kinds(name, kinds, rows)
+            self._see_key_kinds(name, kinds)
         if any(issubclass(kind, datetime) for kind in kinds) and _may_be_ambiguous(rows, name):
             rows = _replaced(rows, name, datetime, unambiguous)
         return rows
 
-    def _see_key_kinds(self, name: str, kinds: set[type], rows: list[Row]) -> None:
-        """Note which of the `NOTED_KEY_TYPES` a key column has. Only whole floats count."""
-        if int in kinds:
-            self._key_kinds.add((name, "int"))
+    def _see_key_kinds(self, name: str, kinds: set[type]) -> None:
+        """Note which of the `NOTED_KEY_TYPES` a key column has."""
         for kind in kinds:
             if issubclass(kind, date) and kind.__name__ != "NaTType":
                 self._key_kinds.add((name, "datetime" if issubclass(kind, datetime) else "date"))
-        is_new = float in kinds and (name, "float") not in self._key_kinds
-        keys = (row.get(name) for row in rows)
-        if is_new and any(type(key) is float and key.is_integer() for key in keys):
-            self._key_kinds.add((name, "float"))
 
     def _check_key_kinds(self) -> None:
-        """1 and 1.0 are two keys, which may be in different partitions. Columns refuse them."""
         for name in self.operation.key:
-            if {(name, "int"), (name, "float")} <= self._key_kinds:
-                problem = f"column {name!r} has integers and whole floats, and 1 and 1.0 would be two groups"
-                if self.is_from_columns:
-                    raise BadValue(f"{problem}; give it one type, with {self.remedy}")
-                self.warn(f"{problem.replace('would be', 'are')}; to merge them, give it one type")
             if {(name, "date"), (name, "datetime")} <= self._key_kinds:
                 self.warn(
                     f"column {name!r} has dates and datetimes, and a date and its midnight are two groups; "
@@ -263,14 +248,6 @@ def _may_be_ambiguous(rows: list[Row], name: str) -> bool:
     if set(map(type, zones)) <= {type(None), timezone}:
         return False
     return not compiled.core or None in map(compiled.core.key_bytes, values, repeat(False))
-
-
-def unambiguous(moment: datetime) -> datetime:
-    """Give a time in a zone's repeated hour a fixed offset, so that Python compares it by its instant."""
-    offset = moment.utcoffset()
-    if offset is None or moment.replace(fold=1 - moment.fold).utcoffset() == offset:
-        return moment
-    return moment.replace(tzinfo=timezone(offset), fold=0)
 
 
 class _CountDistinct(PlainForm[CountDistinct]):
@@ -522,7 +499,7 @@ def _has_zone(value: Any) -> bool:
 
 
 def type_names(key: Cells) -> Names:
-    """Return the types of a join key's values; keys of different types never match."""
+    """Return the types of a join key's values; see `Join.check_key_types`."""
     return tuple(
         type(one).__name__ + (" with a time zone" if getattr(one, "tzinfo", None) else "")
         for one in plain_key(normal_key(key))

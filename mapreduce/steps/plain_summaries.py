@@ -25,10 +25,10 @@ from mapreduce.records.columns.plain_rows import Names, Row
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair, order_key
 from mapreduce.records.values.memory_sizes import chunks
-from mapreduce.steps.operations import Aggregate, Top
+from mapreduce.steps.operations import ONLY_MEAN, Aggregate, Top
 from mapreduce.steps.plain import CHUNK_VALUES, NOTED_KEY_TYPES, Cells, Group, PlainForm, T
 from mapreduce.steps.row_shortcuts import PurePairs, pairs_in_turns
-from mapreduce.steps.sums import not_numbers, shortened, too_large, total
+from mapreduce.steps.sums import decimal_mean, not_numbers, shortened, too_large, total
 
 if TYPE_CHECKING:
     from mapreduce.records.compiled.interface import Core, Field, Pure
@@ -165,9 +165,9 @@ class AggregateForm(SummaryForm[Aggregate]):
     def _rows(self, key: Cells, values: Iterable[Any]) -> Iterable[Cells]:
         results = self.operation.results
         (states,) = self._combined(values) or [[None] * len(results)]
-        yield (*key, *[self._result(*one[1:], state) for one, state in zip(results, states, strict=True)])
+        yield (*key, *[self._result(*one, state) for one, state in zip(results, states, strict=True)])
 
-    def _result(self, function: str, column: Any, state: Any) -> Any:
+    def _result(self, name: str, function: str, column: Any, state: Any) -> Any:
         if function == "count":
             return state or 0
         if function in ("min", "max") or state is None:
@@ -175,7 +175,8 @@ class AggregateForm(SummaryForm[Aggregate]):
         count, *terms = state if type(state) is tuple else (1, state)
         found = total(terms)
         if function == "mean":
-            return float(found) / count
+            is_decimal = name == ONLY_MEAN and isinstance(found, Decimal)
+            return decimal_mean(found, count) if is_decimal else float(found) / count
         if self._is_typed and type(found) is int and not -(1 << 63) <= found < 1 << 63:
             raise too_large(column)
         return found

@@ -27,9 +27,9 @@ from mapreduce.records.columns.plain_rows import (
 )
 from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.values.keeping import ATOMS, own_record
-from mapreduce.records.values.keys import normal_key
+from mapreduce.records.values.keys import normal_key, unambiguous
 from mapreduce.steps.operations import RIGHT, Join
-from mapreduce.steps.plain import type_names, unambiguous
+from mapreduce.steps.plain import type_names
 
 __all__ = ["RowLookup", "of_job"]
 
@@ -148,12 +148,11 @@ class RowLookup:
                 self._join.check_key_types([type_names(key)], self._types, REMEDY)
         except BadValue as error:
             raise of_job(error) from None
-        if not any(isinstance(value, (datetime, time)) for value in key):  # each may have a zone or none
+        # Each time may have a zone or none, and a tuple may hold a time that `_key_of` changes.
+        if not any(isinstance(value, (datetime, time, tuple)) for value in key):
             self._checked.add(tuple(map(type, key)))
 
 
 def _key_of(row: Row, names: Names) -> tuple[Any, ...]:
     key: tuple[Any, ...] = normal_key(tuple(map(row.get, names)))
-    if datetime in map(type, key):
-        return tuple(unambiguous(value) if type(value) is datetime else value for value in key)
-    return key
+    return key if _SIMPLE_KEYS.issuperset(map(type, key)) else unambiguous(key)

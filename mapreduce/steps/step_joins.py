@@ -280,10 +280,9 @@ class BroadcastJoin:
             return
         for codec, payload in self._blocks():
             if codec in (ARROW_CODEC, ROWS_CODEC):
-                yield table_of_block(codec, payload, exact=True)
+                yield table_of_block(codec, payload)
             else:
-                key = self._join.right_key or self._join.key
-                yield table_of_values(columns_of(_rows_in(codec, payload, self._is_wrapped)[1]), key)
+                yield table_of_values(columns_of(_rows_in(codec, payload, self._is_wrapped)[1]))
 
     def _rows(self) -> Iterator[tuple[Names, list[Row]]]:
         """Yield the columns that the input declares, if any, and some rows."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable
-from decimal import MAX_PREC, Decimal, localcontext
+from decimal import MAX_PREC, ROUND_HALF_EVEN, Context, Decimal, localcontext
 from fractions import Fraction
 from typing import Any
 
@@ -52,6 +52,11 @@ def total(numbers: list[Any]) -> Any:
         return float(exact)
     except OverflowError:
         return math.inf if exact > 0 else -math.inf
+
+
+def decimal_mean(exact_sum: Decimal, count: int) -> Decimal:
+    """Divide as Python does by default, whatever context user code has set in this process."""
+    return Context(prec=28, rounding=ROUND_HALF_EVEN).divide(exact_sum, count)
 
 
 def too_large(column: str) -> BadValue:

@@ -1,6 +1,6 @@
 """What keys are, written from the contract alone: an oracle that shares nothing with the code it judges.
 
-Two keys are one when type and value agree; keys are ordered by type rank, then value.
+Two keys are one when they are equal in Python. Keys are ordered by rank, then value; numbers have one rank.
 """
 
 from __future__ import annotations
@@ -11,21 +11,35 @@ from typing import Any
 
 from hypothesis import strategies as st
 
-# Keys that Python or msgpack would take for one another, in key order.
+# Keys that are equal, or that a float or msgpack would take for one another, in key order.
 CONFUSABLE: list[Any] = [
     None,
-    False,
-    True,
-    -(2**70),
-    0,
-    1,
-    2**64,
-    2**70,
     -math.inf,
+    -(2**70),
+    -(2**63) - 1,
+    -(2**63),
+    -float(2**63),
+    -(2**53) - 1,
+    -float(2**53),
+    False,
+    0,
     -0.0,
     0.0,
+    0.5,
+    True,
+    1,
     1.0,
+    2**53,
+    float(2**53),
+    2**53 + 1,
+    2**63 - 1,
+    2**63,
+    float(2**63),
+    2**64 - 1,
+    2**64,
     float(2**64),
+    2**70,
+    2**70 + 1,
     math.inf,
     "",
     "1",
@@ -36,14 +50,14 @@ CONFUSABLE: list[Any] = [
     b"1",
     (),
     (None,),
-    (True,),
-    (0, 1),
-    (1,),
-    (1, 0),
-    (2**70,),
     (-0.0,),
     (0.0,),
+    (0, 1),
+    (True,),
+    (1,),
     (1.0,),
+    (1, 0),
+    (2**70,),
     ("",),
     ("a", None),
     ("a", "b"),
@@ -90,10 +104,10 @@ def exactly(value: Any) -> Any:
 
 
 def compare(left: Any, right: Any) -> int:
-    """Compare two keys as the contract says: type rank, then value, tuples element by element."""
-    ranks = [type(None), bool, int, float, str, bytes, tuple]
-    if type(left) is not type(right):
-        return ranks.index(type(left)) - ranks.index(type(right))
+    """Compare two keys as the contract says: rank, then value, tuples element by element."""
+    ranks = {type(None): 0, bool: 1, int: 1, float: 1, str: 2, bytes: 3, tuple: 4}
+    if found := ranks[type(left)] - ranks[type(right)]:
+        return found
     if isinstance(left, tuple):
         for one, other in zip(left, right, strict=False):
             if found := compare(one, other):
@@ -101,8 +115,6 @@ def compare(left: Any, right: Any) -> int:
         return len(left) - len(right)
     if left is None:
         return 0
-    if isinstance(left, float) and left == right:
-        return int(math.copysign(1, left) - math.copysign(1, right))
     return int(left > right) - int(left < right)
 
 

@@ -156,7 +156,7 @@ def expected(pairs: Iterable[Pair], value_order: ValueOrder = None) -> Seen:
     """What a reducer must see of pairs: keys in key order, values as they came or in their order."""
     groups: dict[Any, tuple[Any, list[Any]]] = {}
     for key, value in pairs:
-        groups.setdefault(exactly(key), (key, []))[1].append(value)
+        groups.setdefault(key, (key, []))[1].append(value)
     ordered = sorted(groups.values(), key=lambda group: in_order(group[0]))
     return seen(
         (key, values if value_order is None else sorted(values, key=value_order)) for key, values in ordered

@@ -107,14 +107,6 @@ VALUES: dict[str, tuple[Callable[[], Any], Callable[[Any, int], None], Callable[
 }
 
 
-def group_of(key: Any) -> Any:
-    """Return what tells keys apart: Python's equality, but the types of numbers stay apart."""
-    if isinstance(key, tuple):
-        return tuple(map(group_of, key))
-    kind = next((kind for kind in (bool, int, float, Decimal) if isinstance(key, kind)), None)
-    return kind, key, str(key) if kind is float else ""
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("name", VALUES)
@@ -150,11 +142,10 @@ def test_splits_memory_and_combiners_change_no_answer(
     right: dict[Any, Any] = {}
     for line in lines:
         for key, value in mapper(line):
-            group = group_of(key)
-            if group in right:
-                add(right[group][1], value)
+            if key in right:
+                add(right[key][1], value)
             else:
-                right[group] = key, deepcopy(value)
+                right[key] = key, deepcopy(value)
     expected = None
     for run in range(5):
         directory = tmp_path / str(run)
@@ -203,14 +194,14 @@ def test_workers_and_engines_change_no_answer_where_values_are_sorted(place: Pla
     numbers = [random.randrange(1000) for _ in range(200)]
     right: dict[Any, list[int]] = {}
     for number in sorted(numbers):
-        right.setdefault(group_of(KEYS[number % len(KEYS)]), []).append(number)
+        right.setdefault(KEYS[number % len(KEYS)], []).append(number)
     path = place.lines(*map(str, numbers))
     job = Job(mapper, in_order, sort_values=True, partitions=3)
     answers = [
         place.run(job, path, split_bytes=random.choice([40, 200, 1000]), **engine).pairs
         for engine in ({"inline": True}, {"inline": True}, {"workers": 1}, {"workers": 3})
     ]
-    assert {group_of(key): values for key, values in answers[0]} == right
+    assert dict(answers[0]) == right
     assert [[(looks(key), values) for key, values in answer] for answer in answers[1:]] == [
         [(looks(key), values) for key, values in answers[0]]
     ] * 3

@@ -22,7 +22,7 @@ from mapreduce.plan import OWN_SIDE_FILE, lineage
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.system.exclusions import Exclusions
-from membership.features import RELEASE
+from membership.features import LEVEL, RELEASE
 
 __all__ = ["NUMBERED", "Recipes"]
 
@@ -100,7 +100,7 @@ def _job_settings(
 ) -> dict[str, object]:
     """Return what counts for every step, by the words with which a message names its change."""
     return {
-        "the version of ringreduce": (FORMAT, RELEASE),
+        "the version of ringreduce": (FORMAT, RELEASE, LEVEL),
         "the version of Python": (sys.implementation.name, sys.version_info[:3]),
         **{f"the variable {name}": value for name, value in variables_of(options["env"] or {}).items()},
         "the time zone": own_zone(),

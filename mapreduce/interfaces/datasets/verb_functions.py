@@ -24,8 +24,9 @@ from mapreduce.interfaces.datasets.row_loops import count_dropped
 from mapreduce.job import ARROW
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS
 from mapreduce.records.values.columns import short_repr
+from mapreduce.records.values.keeping import is_pandas_gap
 from mapreduce.records.values.key_bytes import equality_bytes, order_bytes
-from mapreduce.records.values.keys import Pair
+from mapreduce.records.values.keys import Pair, unambiguous
 from mapreduce.records.values.shown_keys import PAIR_KEY, takes_encoded_keys
 from mapreduce.tasks.attempts.group_loops import Groups, with_loop
 
@@ -219,14 +220,41 @@ def as_column(row: Any) -> dict[str, Any]:
     return {ONLY_COLUMN: row}
 
 
+@dataclass(frozen=True, slots=True)
+class Candidate:
+    """Gives [(key, row)] for `min` and `max`, or nothing if the user's key is None or NaN."""
+
+    key: Call
+
+    def __call__(self, row: Any) -> list[Pair]:
+        key = self.key.prepared()(row)
+        return [] if key is None or is_pandas_gap(key) or key != key else [(unambiguous(key), row)]
+
+
+def lesser(first: Pair, second: Pair) -> Pair:
+    """Return the `Candidate` with the lesser key, or else the first."""
+    return second if second[0] < first[0] else first
+
+
+def greater(first: Pair, second: Pair) -> Pair:
+    """Return the `Candidate` with the greater key, or else the first."""
+    return second if second[0] > first[0] else first
+
+
+def only_cell(row: Mapping[str, Any]) -> Any:
+    """Return the value of a row's only column."""
+    (cell,) = row.values()
+    return cell
+
+
 def with_one(row: Any) -> Pair:
     """Return the pair that counts a row. It must be fit for the `Counter` that the script gets."""
     try:
         hash(row)
     except TypeError:
         raise JobDefinitionError(
-            f"count_by_value: the row {short_repr(row)} cannot be a key of a Counter; first map it to a "
-            "column's value or a tuple"
+            f"count_by_value: {short_repr(row)} cannot be a key of a Counter; name a column, or first map "
+            "it to a tuple"
         ) from None
     return row, 1
 

@@ -34,15 +34,14 @@ from mapreduce.records.columns.arrays import (
 from mapreduce.records.columns.conversion import CHUNK_ROWS, keys_of, values_of
 from mapreduce.records.columns.key_index import grouped
 from mapreduce.records.columns.plain_rows import Names
-from mapreduce.records.values.keys import HASH_LIBRARY, Partitions, mark_key
+from mapreduce.records.values.keys import HASH_LIBRARY, Partitions, hashed_forms, mark_key
 
 
 def partitions_of(table: pa.Table, key: Names, count: int) -> Numbers:
     """Return each row's partition."""
     keys = table.select(key)
     for at, field in enumerate(keys.schema):
-        # In a zone's repeated hour, Python's times equal no time of another zone. Columns compare instants.
-        if getattr(field.type, "tz", None):
+        if getattr(field.type, "tz", None):  # only the instant counts, and UTC needs no table of zones
             keys = keys.set_column(at, field.name, keys[at].cast(pa.timestamp(field.type.unit, "UTC")))
     if compiled.core and key and len(keys):
         columns = tuple(_for_core(contiguous(column)) for column in keys.columns)
@@ -79,7 +78,8 @@ def _for_core(array: pa.Array) -> tuple[str, tuple[Any, Any], Any]:
     data = bytearray()
     sizes = np.zeros(len(rows), np.int64)
     for start in range(0, len(rows), CHUNK_ROWS):
-        packed = list(map(pack, values_of(taken(array, rows[start : start + CHUNK_ROWS]), exact=False)))
+        distinct = values_of(taken(array, rows[start : start + CHUNK_ROWS]), exact=False)
+        packed = list(map(pack, hashed_forms(distinct)))
         data += b"".join(packed)
         sizes[start : start + CHUNK_ROWS] = list(map(len, packed))
     return "m", buffers_of(taken(binary_of(offsets_of(sizes), data), ids)), b""

@@ -1,8 +1,9 @@
 """Grouping and sorting rows by key columns, as `mapreduce.records.values.keys` does for pairs.
 
-Null comes first, -0.0 and 0.0 are different keys, and strings sort by code point, which is the order of their
-UTF-8 bytes. Each column is reduced to integer codes, and numpy sorts those: about three times as fast as
-Arrow's comparison sort.
+Null comes first, and strings sort by code point, which is the order of their UTF-8 bytes. Each column is
+reduced to integer codes, and numpy sorts those: about three times as fast as Arrow's comparison sort.
+
+The code of -0.0 is below that of 0.0, as `min` needs it. So keys first pass through `with_one_zero`.
 """
 
 from __future__ import annotations

@@ -17,9 +17,10 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.job import identity
 from mapreduce.planned import PlannedStep
 from mapreduce.records.columns.arrays import Numbers, regrouped
+from mapreduce.records.columns.checks import is_arrow
 from mapreduce.records.columns.conversion import tables_among
 from mapreduce.records.columns.none_results import count_result, name_of
-from mapreduce.records.columns.ordering import Sorted, check_key, sort
+from mapreduce.records.columns.ordering import Sorted, check_key, sort, with_one_zero
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.columns.schemas import beyond_floats, concatenated
 from mapreduce.records.columns.shuffle import rounds
@@ -31,6 +32,10 @@ CALL_BYTES = 8 << 20
 
 Observe = Callable[[pa.Table, Numbers | None], None]
 """Sees each row of a map task once: as it is, or as distinct keys with their numbers of rows."""
+
+
+class SurveyNeeded(Exception):
+    """Raised by `receive`: the task must show all its tables to `survey`, and then receive them again."""
 
 
 class Reduction:
@@ -83,6 +88,11 @@ class Reduction:
         """Check a table that a reduce task has read."""
         return table
 
+    def survey(self, tables: Iterator[pa.Table]) -> None:
+        """Look at all tables of a reduce task, before it receives them."""
+        for table in tables:
+            self.receive(table)
+
     def reduce(self, chunks: Iterator[Sorted]) -> Iterator[pa.Table]:
         """Yield a partition's output."""
         return map(Sorted.rows, chunks)
@@ -94,6 +104,17 @@ class UserReduction(Reduction):
     def __init__(self, step: PlannedStep, key: Names) -> None:
         super().__init__(key)
         self._step = step
+
+    def prepare(self, table: pa.Table, input_name: str) -> pa.Table:
+        """The user's library may take -0.0 and 0.0 for two groups, so it gets only one of them."""
+        table = super().prepare(table, input_name)
+        return self.keys(table) if is_arrow(self._step.combiner) or is_arrow(self._step.reducer) else table
+
+    def keys(self, table: pa.Table) -> pa.Table:
+        return with_one_zero(table, self.key)
+
+    def sort(self, table: pa.Table) -> Sorted:
+        return sort(self.keys(table), self.key)._replace(table=table)
 
     def combine(self, table: pa.Table) -> pa.Table:
         if self._step.combiner is None or not len(table):

@@ -12,6 +12,9 @@ that no filter changes the type of a result. It gives way only to values that it
 marks such columns in their fields' metadata (`marked_schema`), which outputs never have. A column without a
 declared type has Arrow's type null, and takes any type.
 
+In a key, equal numbers are one, so bools mix with other numbers too. There, a blank column of another kind
+of number changes nothing.
+
 Integers beyond 2**53 do not mix with floats, so blank floats give way to them. For a shuffle, see
 `large_integers`.
 """
@@ -134,8 +137,7 @@ def unified(schemas: Iterable[pa.Schema], key: Names = (), large: Collection[str
     Blank floats do not count in the `large` columns, which `beyond_floats` has found in any of the tables.
 
     Raises:
-        BadValue: a column has types that do not mix. In a key, integers and floats do not: 1 and 1.0 are
-            different keys, which may be in different partitions.
+        BadValue: a column has types that do not mix.
     """
     kinds: dict[str, pa.DataType] = {}
     filled: set[str] = set()
@@ -164,8 +166,10 @@ def _with_blank(
     one: pa.DataType, other: pa.DataType, of_values: pa.DataType | None, is_key: bool
 ) -> pa.DataType:
     """Return the type of two columns, of which at most one has values. A blank one can only widen it."""
+    if is_key and of_values is not None and _family(one) != _family(other):
+        return of_values
     try:
-        common = _common("", one, other, is_key and of_values is not None)
+        common = _common("", one, other, False)
     except BadValue:
         return one if of_values is None else of_values
     if of_values is not None and _must_be_gaps(of_values, common):  # floats need not be NaN here
@@ -181,11 +185,13 @@ def _common(name: str, one: pa.DataType, other: pa.DataType, is_key: bool) -> pa
     if other == GUESSED:
         return one
     families = {_family(one), _family(other)}
-    if families == {"integer", "floating"} and not is_key:
+    if is_key and pa.bool_() in (one, other) and is_number(one) and is_number(other):
+        return other if types.is_boolean(one) else one
+    if families == {"integer", "floating"}:
         return pa.float64()
     if "floating" in families and len(families) == 2 and not is_key:
         return other if types.is_floating(one) else one
-    if families == {"integer", "decimal"} and not is_key:
+    if families == {"integer", "decimal"}:
         return _common(name, one if types.is_decimal(one) else other, pa.decimal128(20, 0), is_key)
     if types.is_timestamp(one) and types.is_timestamp(other) and one.tz and other.tz and one.tz != other.tz:
         one, other = pa.timestamp(one.unit, "UTC"), pa.timestamp(other.unit, "UTC")
@@ -242,6 +248,16 @@ def exceeds_floats(least: int, greatest: int) -> bool:
     return max(-int(least), int(greatest)) > MAX_EXACT_INTEGER
 
 
+def is_number(kind: pa.DataType) -> bool:
+    """Whether the values of a type are numbers in Python, as bools are."""
+    return types.is_boolean(kind) or _family(kind) in ("integer", "floating", "decimal")
+
+
+def are_unlike_numbers(one: pa.DataType, other: pa.DataType) -> bool:
+    """Whether two types are different ones of bools, integers, floats and decimals."""
+    return is_number(one) and is_number(other) and _family(one) != _family(other)
+
+
 def _family(kind: pa.DataType) -> str:
     families = ("integer", "floating", "decimal", "string")
     return next((family for family in families if getattr(types, f"is_{family}")(kind)), "other")
@@ -281,6 +297,8 @@ def conformed(table: pa.Table, schema: pa.Schema) -> pa.Table:
         try:
             if types.is_dictionary(column.type):  # Arrow cannot decode a dictionary of string views
                 column = column.cast(pa.dictionary(column.type.index_type, kind))
+            if types.is_boolean(column.type) and types.is_decimal(kind):  # Arrow has no such cast
+                column = column.cast(pa.int8()).cast(pa.decimal128(3, 0))
             columns.append(cast(column, kind))
         except (pa.ArrowInvalid, pa.ArrowTypeError, pa.ArrowNotImplementedError) as error:
             problem = f"column {name!r} cannot be converted to {kind}: {error}"

@@ -300,24 +300,27 @@ bool is_atom_key(PyObject *key) {
 }
 
 static Outcome place_of_moment(PyObject *moment, Place *place) {
-    PyObject *zone = PyDateTime_DATE_GET_TZINFO(moment);
-    int64_t ordinal = ordinal_of(moment), clock_us = since_midnight_us(CLOCK(DATE, moment)), offsets_us[2];
+    int64_t ordinal = ordinal_of(moment), clock_us = since_midnight_us(CLOCK(DATE, moment)), offset_us;
     *place = (Place){.rank = OF_CLOCK, .high = ordinal, .low = clock_us};
-    if (zone == Py_None) return DONE;
-    int fold = PyDateTime_DATE_GET_FOLD(moment);
-    TRY(offset_of(moment, &offsets_us[fold]));
-    offsets_us[!fold] = offsets_us[fold];
-    if (!is_fixed(zone)) {
-        int parts[] = {PyDateTime_GET_YEAR(moment), PyDateTime_GET_MONTH(moment), PyDateTime_GET_DAY(moment),
-                       CLOCK(DATE, moment), !fold};
-        PyObject *other = new_datetime(parts, zone);
-        Outcome outcome = other != NULL ? offset_of(other, &offsets_us[!fold]) : FAILED;
-        Py_XDECREF(other);
-        TRY(outcome);
-    }
-    *place = (Place){.rank = OF_INSTANT, .high = ordinal * DAY_US + clock_us - offsets_us[0]};
-    if (offsets_us[0] != offsets_us[1]) place->zone_name = key_of_zone(zone);
+    if (PyDateTime_DATE_GET_TZINFO(moment) == Py_None) return DONE;
+    TRY(offset_of(moment, &offset_us));
+    *place = (Place){.rank = OF_INSTANT, .high = ordinal * DAY_US + clock_us - offset_us};
     return DONE;
+}
+
+Outcome check_unambiguous(PyObject *value) {
+    if (is_scalar(value) || atom_of(value) != DATETIME) return DONE;
+    PyObject *zone = PyDateTime_DATE_GET_TZINFO(value);
+    if (zone == Py_None || is_fixed(zone)) return DONE;
+    int64_t offset_us, other_us;
+    TRY(offset_of(value, &offset_us));
+    int parts[] = {PyDateTime_GET_YEAR(value), PyDateTime_GET_MONTH(value), PyDateTime_GET_DAY(value),
+                   CLOCK(DATE, value), !PyDateTime_DATE_GET_FOLD(value)};
+    PyObject *other = new_datetime(parts, zone);
+    Outcome outcome = other != NULL ? offset_of(other, &other_us) : FAILED;
+    Py_XDECREF(other);
+    TRY(outcome);
+    return offset_us == other_us ? DONE : DECLINED;
 }
 
 Outcome place_of_atom(PyObject *key, Place *place) {
@@ -352,7 +355,7 @@ static Outcome pack_order(Buffer *buffer, PyObject *key) {
     }
     if (place.rank != OF_INSTANT) return pack_numbers(buffer, numbers, place.rank == OF_CLOCK ? 3 : 2, 0);
     TRY(pack_numbers(buffer, numbers, 2, 1));
-    return place.zone_name != NULL ? put_utf8(buffer, place.zone_name, pack_str) : put_byte(buffer, 0xA0);
+    return put_byte(buffer, 0xA0);
 }
 
 Outcome pack_place(Buffer *buffer, PyObject *key) {
@@ -365,7 +368,7 @@ Outcome pack_place(Buffer *buffer, PyObject *key) {
 Outcome put_moment_bytes(Buffer *buffer, PyObject *moment) {
     Place place;
     TRY(atom_of(moment) == DATETIME ? place_of_moment(moment, &place) : DECLINED);
-    if (place.zone_name != NULL) return DECLINED;
+    TRY(check_unambiguous(moment)); /* `_may_be_ambiguous` of steps/plain.py relies on this */
     int64_t since_us = place.rank == OF_CLOCK ? place.high * DAY_US + (int64_t)place.low : place.high;
     since_us -= EPOCH_ORDINAL * DAY_US;
     /* 1000 * since_us + 2^79 needs 80 bits: its lowest 32, and the others. */

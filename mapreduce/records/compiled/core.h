@@ -78,6 +78,11 @@ static inline uint64_t float_bits(PyObject *exact_float) {
     return bits;
 }
 
+/* Whether a float equals an integer of `int64_t`. */
+static inline bool is_whole(double number) {
+    return number >= -0x1p63 && number < 0x1p63 && number == (double)(int64_t)number;
+}
+
 static inline uint64_t word_at(const void *words, size_t index) {
     uint64_t word;
     memcpy(&word, (const char *)words + 8 * index, sizeof word);
@@ -239,7 +244,6 @@ typedef struct {
     int rank; /* as in values/special_keys.py */
     int64_t high;
     uint64_t low;
-    PyObject *zone_name; /* borrowed; NULL unless a zone has this time twice, or never */
 } Place;
 
 int prepare_atoms(PyObject *module);
@@ -249,6 +253,7 @@ bool is_marked_row(PyObject *value);
 bool is_copied_row(PyObject *value);
 bool is_atom_key(PyObject *key);
 Outcome place_of_atom(PyObject *key, Place *place);
+Outcome check_unambiguous(PyObject *value); /* declines a time that its zone has twice, or never */
 Outcome pack_atom(Buffer *buffer, PyObject *value);
 Outcome pack_place(Buffer *buffer, PyObject *key); /* as `mark_key` of values/keys.py */
 Outcome put_moment_bytes(Buffer *buffer, PyObject *moment); /* as `_moment` of values/key_bytes.py */

@@ -202,7 +202,8 @@ class Core(Protocol):
     def key_bytes(self, value: Any, reverse: bool | tuple[bool, ...], /) -> bytes | None:
         """Return `key_bytes.order_bytes` of plain scalars and datetimes, and of tuples and lists of these.
 
-        With a direction for each item of a tuple, return the bytes of these items in a row.
+        With a direction for each item of a tuple, return the bytes of these items in a row. A time that its
+        zone has twice, or never, is declined.
         """
 
     def next_lines(

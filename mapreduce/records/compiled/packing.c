@@ -25,6 +25,15 @@ static Outcome pack_scalar(Buffer *buffer, PyObject *value) {
     return PyBool_Check(value) ? put_byte(buffer, value == Py_True ? 0xC3 : 0xC2) : DECLINED;
 }
 
+/* Equal numbers have one partition, so a float is hashed as an integer of 64 bits if it equals one. */
+static inline Outcome pack_hashed_float(Buffer *buffer, uint64_t bits) {
+    double number;
+    memcpy(&number, &bits, sizeof number);
+    if (is_whole(number)) return pack_int(buffer, (int64_t)number);
+    if (number >= 0x1p63 && number < 0x1p64) return put_tagged(buffer, 0xCF, (uint64_t)number, 8);
+    return put_tagged(buffer, 0xCB, bits, 8);
+}
+
 /* Wrap the bytes from `start` on in an extension: write its header behind them, then move it to the front. */
 Outcome wrap_in_extension(Buffer *buffer, size_t start, int code) {
     size_t size = buffer->size - start;
@@ -44,6 +53,8 @@ static Outcome pack_compound(Buffer *buffer, PyObject *value, Style style, int d
 /* A value may still belong to user code.  Packing an atom may start the collector, and a finalizer or another
  * thread may then change the containers around it.  So these are held, and declined if their size changes. */
 static inline Outcome pack(Buffer *buffer, PyObject *value, Style style, int depth) {
+    if (style == AS_KEY && PyFloat_CheckExact(value)) return pack_hashed_float(buffer, float_bits(value));
+    if (style == AS_KEY && PyBool_Check(value)) return pack_int(buffer, value == Py_True);
     if (is_scalar(value)) return pack_scalar(buffer, value);
     Py_INCREF(value);
     Outcome outcome = pack_compound(buffer, value, style, depth);
@@ -216,7 +227,7 @@ static inline Outcome pack_cell(Buffer *buffer, const KeyColumn *column, size_t 
     if (column->kind == 'i' || column->kind == 'u' || column->kind == 'f') {
         if (row >= (size_t)column->cells.data.len / 8) return DECLINED;
         uint64_t bits = word_at(column->cells.data.buf, row);
-        if (column->kind == 'f') return put_tagged(buffer, 0xCB, bits, 8);
+        if (column->kind == 'f') return pack_hashed_float(buffer, bits);
         return column->kind == 'u' && bits > INT64_MAX ? put_tagged(buffer, 0xCF, bits, 8) : pack_int(buffer, bits);
     }
     Span value;

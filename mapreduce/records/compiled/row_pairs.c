@@ -31,15 +31,8 @@ static Outcome check_row(PyObject *row, PyObject *seen) {
     return DONE;
 }
 
-/* Python gives a time in a zone's repeated hour a fixed offset. */
-static Outcome check_unambiguous(PyObject *cell) {
-    if (is_scalar(cell) || atom_of(cell) != DATETIME || zone_of(cell) == Py_None) return DONE;
-    Place place;
-    TRY(place_of_atom(cell, &place));
-    return place.zone_name == NULL ? DONE : DECLINED;
-}
-
-/* Give a new reference to a row's cell, if it has one of the types in `field`: (name, types). */
+/* Give a new reference to a row's cell, if it has one of the types in `field`: (name, types).
+ * Python gives a time in a zone's repeated hour a fixed offset. */
 static Outcome take_cell(PyObject *row, PyObject *field, PyObject **cell) {
     if (!is_pair(field) || !PyTuple_CheckExact(PyTuple_GET_ITEM(field, 1))) return DECLINED;
     PyObject *types = PyTuple_GET_ITEM(field, 1), *found = PyDict_GetItemWithError(row, PyTuple_GET_ITEM(field, 0));

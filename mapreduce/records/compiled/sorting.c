@@ -35,7 +35,7 @@ static inline Span image_at(Images images, Py_ssize_t index) {
 
 /* -- images ------------------------------------------------------------------------------------------ */
 
-enum { END, RANK_NONE, RANK_BOOL, RANK_INT, RANK_FLOAT, RANK_STR, RANK_BYTES, RANK_TUPLE };
+enum { END, RANK_NONE, RANK_NUMBER, RANK_STR, RANK_BYTES, RANK_TUPLE };
 
 /* A zero byte ends a string.  One inside it is followed by 0xFF, which is above END and every rank. */
 Outcome put_terminated(Buffer *buffer, Span span) {
@@ -52,18 +52,27 @@ static Outcome put_atom_image(Buffer *buffer, PyObject *key) {
     Place place;
     TRY(place_of_atom(key, &place));
     TRY(put_tagged(buffer, RANK_NONE + place.rank, place.high ^ SIGN_BIT, 8));
-    TRY(put_tagged(buffer, 0, place.low, 8));
-    return place.zone_name != NULL ? put_utf8(buffer, place.zone_name, put_terminated) : put_byte(buffer, END);
+    return put_tagged(buffer, 0, place.low, 8);
+}
+
+/* A number is the largest float that is not above it, and from 2^53 on the rest, which is below 1024. */
+static inline Outcome put_number_image(Buffer *buffer, double below, unsigned rest) {
+    uint64_t bits = 0; /* also of -0.0 */
+    if (below != 0) memcpy(&bits, &below, sizeof bits);
+    TRY(put_tagged(buffer, RANK_NUMBER, bits & SIGN_BIT ? ~bits : bits | SIGN_BIT, 8));
+    return fabs(below) < 0x1p53 ? DONE : put_tagged(buffer, rest >> 8, rest & 0xFF, 1);
+}
+
+static inline Outcome put_integer_image(Buffer *buffer, int64_t number) {
+    double below = (double)number;
+    if (below >= 0x1p63 || (int64_t)below > number) below = nextafter(below, -INFINITY);
+    return put_number_image(buffer, below, (unsigned)(number - (int64_t)below));
 }
 
 Outcome put_image(Buffer *buffer, PyObject *key) {
     if (key == Py_None) return put_byte(buffer, RANK_NONE);
-    if (PyBool_Check(key)) return put_tagged(buffer, RANK_BOOL, key == Py_True, 1);
-    if (PyLong_CheckExact(key)) return put_tagged(buffer, RANK_INT, PyLong_AsLongLong(key) ^ SIGN_BIT, 8);
-    if (PyFloat_CheckExact(key)) {
-        uint64_t bits = float_bits(key);
-        return put_tagged(buffer, RANK_FLOAT, bits & SIGN_BIT ? ~bits : bits | SIGN_BIT, 8);
-    }
+    if (PyLong_CheckExact(key) || PyBool_Check(key)) return put_integer_image(buffer, PyLong_AsLongLong(key));
+    if (PyFloat_CheckExact(key)) return put_number_image(buffer, PyFloat_AS_DOUBLE(key), 0);
     if (PyUnicode_CheckExact(key)) {
         TRY(put_byte(buffer, RANK_STR));
         return put_utf8(buffer, key, put_terminated);

@@ -31,7 +31,7 @@
 typedef struct {
     uint64_t low, high;
 } Tag;
-enum { HASHED = 0, SINGLETON, INTEGER, FLOAT, SHORT_STR = 0x10, SHORT_RAW = 0x20, IN_TUPLE = 0x40 };
+enum { HASHED = 0, NONE, INTEGER, FLOAT, SHORT_STR = 0x10, SHORT_RAW = 0x20, IN_TUPLE = 0x40 };
 
 typedef struct {
     Tag tag;
@@ -108,9 +108,19 @@ static Place place_or_none(PyObject *key) {
 
 static bool is_one_atom(PyObject *left, PyObject *right) {
     Place one = place_or_none(left), other = place_or_none(right);
-    if (one.rank != other.rank || one.high != other.high || one.low != other.low) return false;
-    if (one.zone_name == NULL || other.zone_name == NULL) return one.zone_name == other.zone_name;
-    return PyUnicode_Compare(one.zone_name, other.zone_name) == 0;
+    return one.rank == other.rank && one.high == other.high && one.low == other.low;
+}
+
+static inline bool is_number_key(PyObject *key) {
+    return PyLong_CheckExact(key) || PyFloat_CheckExact(key) || PyBool_Check(key);
+}
+
+/* Equal numbers have one tag: that of the integer, if there is one. */
+static inline Tag number_tag(PyObject *key) {
+    if (!PyFloat_CheckExact(key)) return (Tag){PyLong_AsLongLong(key), (uint64_t)INTEGER << 56};
+    double number = PyFloat_AS_DOUBLE(key);
+    if (is_whole(number)) return (Tag){(int64_t)number, (uint64_t)INTEGER << 56};
+    return (Tag){float_bits(key), (uint64_t)FLOAT << 56};
 }
 
 static Tag tag_of(PyObject *key) {
@@ -121,9 +131,8 @@ static Tag tag_of(PyObject *key) {
             return short_tag(span, is_raw ? SHORT_RAW : SHORT_STR);
         return (Tag){PyObject_Hash(key), HASHED};
     }
-    if (PyLong_CheckExact(key)) return (Tag){PyLong_AsLongLong(key), (uint64_t)INTEGER << 56};
-    if (PyFloat_CheckExact(key)) return (Tag){float_bits(key), (uint64_t)FLOAT << 56};
-    if (key == Py_None || PyBool_Check(key)) return (Tag){(uintptr_t)key, (uint64_t)SINGLETON << 56};
+    if (is_number_key(key)) return number_tag(key);
+    if (key == Py_None) return (Tag){0, (uint64_t)NONE << 56};
     if (!PyTuple_CheckExact(key)) {
         Place place = place_or_none(key);
         return (Tag){mix(place.high) + place.low, HASHED};
@@ -139,16 +148,18 @@ static Tag tag_of(PyObject *key) {
     return (Tag){hash, HASHED};
 }
 
-/* Unlike ==, this keeps 1, 1.0 and True apart, and 0.0 and -0.0. */
 static bool is_one_key(PyObject *left, PyObject *right) {
     if (left == right) return true;
+    if (is_number_key(left) && is_number_key(right)) {
+        Tag one = number_tag(left), other = number_tag(right);
+        return one.low == other.low && one.high == other.high;
+    }
     if (Py_TYPE(left) != Py_TYPE(right)) return false;
     if (PyUnicode_CheckExact(left) && PyUnicode_KIND(left) != PyUnicode_KIND(right)) return false;
     if (PyUnicode_CheckExact(left) || PyBytes_CheckExact(left)) {
         Span one = span_of(left), other = span_of(right);
         return one.size == other.size && memcmp(one.data, other.data, one.size) == 0;
     }
-    if (is_scalar(left)) return tag_of(left).low == tag_of(right).low;
     if (!PyTuple_CheckExact(left)) return is_one_atom(left, right);
     if (PyTuple_GET_SIZE(left) != PyTuple_GET_SIZE(right)) return false;
     for (Py_ssize_t i = 0; i < PyTuple_GET_SIZE(left); i++)

@@ -1,9 +1,10 @@
 """Grouping by hash: pairs, as they come, under their keys.
 
-Python's `==` would merge keys that must stay apart (see `mapreduce.records.values.keys`), and checking every
-key's type costs as much as the grouping itself.  So keys that equal nothing outside their kind (str, bytes,
-None, dates and tuples of these) have a dict of their own, in which any key may be looked up as it is.  Only a
-key that is not found there is checked, and gets a token in a second dict if it is of another kind.
+Python's `==` would let in what is no key, and merge the instants of a zone's repeated hour (see
+`mapreduce.records.values.keys`).  But checking every key's type costs as much as the grouping itself.  So
+keys that equal nothing outside their kind (str, bytes, None, dates and tuples of these) have a dict of their
+own, in which any key may be looked up as it is.  Only a key that is not found there is checked, and gets a
+token in a second dict if it is of another kind.
 
 The loops over pairs see each before the user's generator goes on, so they also keep its value as it is then
 (`mapreduce.records.values.keeping`).  Nearly all values never change.  To know that costs one comparison
@@ -17,8 +18,6 @@ from itertools import chain, repeat
 from operator import add, sub
 from typing import Any, NamedTuple
 
-import msgpack
-
 from mapreduce.errors import JobDefinitionError
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.run_format import columns_of
@@ -27,12 +26,13 @@ from mapreduce.records.values.keys import (
     Pair,
     equals_its_like,
     in_key_order,
-    mark_key,
     normal_key,
+    order_key,
     plain_form,
 )
+from mapreduce.records.values.kinds import kind_of
 
-_COMPARED_BY_TYPE = frozenset({str, bytes, int, bool, type(None)})
+_OWN_TOKENS = frozenset({str, bytes, type(None), int, float, bool})
 _TEXTS = frozenset({str, bytes, type(None)})
 
 _NOTHING: Any = object()
@@ -75,7 +75,6 @@ class Groups:
 
     def __init__(self, *, adds: bool | bytes = False) -> None:
         self._adds = adds
-        self._pack = msgpack.Packer(default=mark_key, unicode_errors="surrogatepass").pack
         self._restart()
 
     def _restart(self) -> None:
@@ -149,7 +148,7 @@ class Groups:
             try:
                 if (kind := type(key)) is str or kind is tuple or kind is bytes:
                     column = by_key.get(key)
-                elif kind is int:
+                elif kind is int or kind is float:
                     column = by_token.get(key)
                 elif not issubclass(kind, (str, bytes)):
                     column = by_key.get(key)
@@ -275,20 +274,12 @@ class Groups:
             key = normal_key(key)
             token = plain_form(key)
             if not equals_its_like(token):
-                index, token = self._by_token, self._token(token)
+                index, token = self._by_token, _token(token)
         if (column := index.get(token)) is None:
             column = index[token] = []
             self._keys.append(key)
             self._columns.append(column)
         return column
-
-    def _token(self, plain: Any) -> Any:
-        """Return something that equals another key's token only if both encode alike."""
-        if type(plain) is tuple:
-            kinds = tuple(map(type, plain))
-            if _COMPARED_BY_TYPE.issuperset(kinds):
-                return kinds, plain
-        return plain if type(plain) is int else self._pack(plain)
 
     def _leave_table(self) -> None:
         table, self._table = self._table, None
@@ -301,6 +292,15 @@ class Groups:
         for key, count in self._counts.items():
             self._column(key).extend(repeat(self._constant, count))
         self._counts.clear()
+
+
+def _token(plain: Any) -> Any:
+    """Return something that equals another key's token exactly if both are one key."""
+    if type(plain) is tuple:
+        return plain if _OWN_TOKENS.issuperset(map(type, plain)) else tuple(map(_token, plain))
+    if type(plain) in _OWN_TOKENS or kind_of(type(plain)).name == "Decimal":
+        return plain
+    return _NOTHING, order_key(plain)  # equals no tuple of the user's
 
 
 def add_all(add: Callable[[Iterator[Pair]], None], pairs: Iterator[Pair]) -> None:

@@ -31,7 +31,7 @@ from typing import Any, BinaryIO
 
 from mapreduce.records.shuffle.combiner import Combine, combined, recombined
 from mapreduce.records.shuffle.groups import Groups, Pile, Rows
-from mapreduce.records.shuffle.merging import MAX_FAN_IN, merge_runs
+from mapreduce.records.shuffle.merging import MAX_FAN_IN, merge_pairs, merge_runs
 from mapreduce.records.shuffle.open_runs import OpenRuns
 from mapreduce.records.shuffle.partitioner import Splitter
 from mapreduce.records.shuffle.piling import SAMPLE_PAIRS, GroupsOrPile
@@ -390,7 +390,10 @@ class MapOutput:
             if runs and self._copies_spills:
                 ranges.append(write_copies(runs, self.spills.files, file, path, label))
                 continue
-            groups = merge_runs(runs, self.spills.files, self._spill_order, self._fan_in)
+            if isinstance(self._fresh, Pile):
+                groups = merge_pairs(runs, self.spills.files, self._fan_in)
+            else:
+                groups = merge_runs(runs, self.spills.files, self._spill_order, self._fan_in)
             if self._combine is not None:
                 groups = recombined(groups, self._combine, self._value_order)
             ranges.append(write_merged(groups, file, path, label))

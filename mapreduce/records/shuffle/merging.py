@@ -11,7 +11,7 @@ Each pair passes through Python here.  So a reduce task merges no keys: it gathe
 from __future__ import annotations
 
 import heapq
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import chain, groupby
 from operator import itemgetter
 from typing import Any
@@ -23,7 +23,7 @@ from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, write_merg
 from mapreduce.records.values.keys import order_key
 from mapreduce.records.values.value_order import FailedAtKey, ValueOrder
 
-__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "merge_runs"]
+__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "merge_pairs", "merge_runs"]
 
 # A decoded block takes about so many times its encoded size.
 DECODED_FACTOR = 8
@@ -31,6 +31,9 @@ DECODED_FACTOR = 8
 LARGE_BLOCK_FACTOR = 3
 MIN_FAN_IN = 4
 MAX_FAN_IN = 128
+
+Merged = Iterator[tuple[Any, Iterable[Any]]]
+Merge = Callable[[Sequence[RunRange]], Merged]
 
 
 def fan_in_for(memory_bytes: int) -> int:
@@ -40,7 +43,7 @@ def fan_in_for(memory_bytes: int) -> int:
 
 def merge_runs(
     runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None, fan_in: int = MAX_FAN_IN
-) -> Iterator[tuple[Any, Iterable[Any]]]:
+) -> Merged:
     """Merge runs block by block.
 
     Args:
@@ -53,14 +56,26 @@ def merge_runs(
         (key, its values): the values are an iterator that is good until the next group is asked for.
     """
     runs = [run if run.is_sorted else _sorted_run(run, files, value_order) for run in runs]
+    yield from _in_passes(runs, files, fan_in, lambda some: _merge_groups(some, files, value_order))
+
+
+def merge_pairs(runs: Sequence[RunRange], files: OpenFiles, fan_in: int) -> Merged:
+    """Like `merge_runs` for sorted runs, but without grouping: the values of 1.0 do not come under 1."""
+
+    def merge(some: Sequence[RunRange]) -> Merged:
+        entries = heapq.merge(*(_entries(run, files) for run in some), key=itemgetter(0))
+        return map(itemgetter(1, 2), entries)
+
+    return _in_passes(runs, files, fan_in, merge)
+
+
+def _in_passes(runs: Sequence[RunRange], files: OpenFiles, fan_in: int, merge: Merge) -> Merged:
     fan_in = _fitting_fan_in(runs, files, fan_in)
     while len(runs) > fan_in:
         # Neighbours are merged with neighbours, so that map task order survives.
-        merged = (
-            _merge_some(runs[at : at + fan_in], files, value_order) for at in range(0, len(runs), fan_in)
-        )
+        merged = (_stored(merge(runs[at : at + fan_in]), files) for at in range(0, len(runs), fan_in))
         runs = list(filter(None, merged))
-    yield from _merge_groups(runs, files, value_order)
+    return merge(runs)
 
 
 def _fitting_fan_in(runs: Sequence[RunRange], files: OpenFiles, fan_in: int) -> int:
@@ -81,17 +96,13 @@ def _sorted_run(run: RunRange, files: OpenFiles, value_order: ValueOrder | None)
         return write_rows(file, path, "sorted", rows, True)
 
 
-def _merge_some(
-    runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None
-) -> RunRange | None:
+def _stored(merged: Merged, files: OpenFiles) -> RunRange | None:
     path, file = files.create()
     with file:
-        return write_merged(_merge_groups(runs, files, value_order), file, path, "merged")
+        return write_merged(merged, file, path, "merged")
 
 
-def _merge_groups(
-    runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None
-) -> Iterator[tuple[Any, Iterable[Any]]]:
+def _merge_groups(runs: Sequence[RunRange], files: OpenFiles, value_order: ValueOrder | None) -> Merged:
     merged: Iterator[tuple[Any, ...]]
     if value_order is None:
         merged = heapq.merge(*(_entries(run, files) for run in runs), key=itemgetter(0))
@@ -112,11 +123,19 @@ def _entries(run: RunRange, files: OpenFiles) -> Iterator[tuple[Any, ...]]:
 
 
 def _sorted_entries(run: RunRange, files: OpenFiles, value_order: ValueOrder) -> Iterator[tuple[Any, ...]]:
-    """Yield (order, key, (value,), value's order) of one run whose values are sorted within each key."""
+    """Yield (order, key, (value,), (value's order,)) of one run whose values are sorted within each key.
+
+    Each key begins with an entry without values, which sorts first. So the key of the first run stands for
+    the group, and not that of the least value.
+    """
+    last = None
     for order, key, values in _entries(run, files):
+        if order != last:
+            yield order, key, (), ()
+            last = order
         for value in values:
             try:
                 place = value_order(value)
             except Exception as failure:
                 raise FailedAtKey(key, failure) from None
-            yield order, key, (value,), place
+            yield order, key, (value,), (place,)

@@ -1,7 +1,7 @@
 """Python's equality and order as bytes, which the shuffle can group and sort.
 
-The shuffle's own keys are of few types, and keep 1 and 1.0 apart. The verbs of a dataset follow Python, so
-they shuffle by an encoding:
+The shuffle's own keys are of few types (`mapreduce.records.values.keys`). The verbs of a dataset also take
+lists, dicts, sets and dataclasses, so they shuffle by an encoding that gives keys the same meaning:
 
 * Two values have equal bytes exactly if they are equal. All NaNs count as equal.
 * If Python can compare two values, their bytes compare alike. Otherwise their types decide, None first.
@@ -9,7 +9,7 @@ they shuffle by an encoding:
 
 A class is encoded only if it takes its comparison from a class that is known here. Where Python's equality is
 not transitive, no encoding can follow it: an `OrderedDict` and a `Counter` compare as with their own class,
-and times with a zone by the instant that they have with `fold=0`.
+and times with a zone as instants.
 
 A number is its nearest float, then whether it is below, at or above that, and unless it is at, its digits.
 
@@ -23,7 +23,7 @@ import sys
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Mapping, Set
 from dataclasses import fields, is_dataclass
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -205,24 +205,10 @@ def _refusal(value: Any, is_ordered: bool) -> BadKey:
     )
 
 
-def _moment(value: datetime, is_ordered: bool) -> bytes:
-    """In Python, a time that its zone repeats or skips equals no time of another zone."""
-    head = b"T"
-    clock = datetime.combine(value.date(), value.time(), value.tzinfo)
-    if value.fold:
-        clock = clock.replace(fold=0)
-    if (offset := clock.utcoffset()) is not None:
-        head = b"Z"
-        later = clock.replace(fold=1).utcoffset() or timedelta(0)
-        if later > offset or (later < offset and value.fold):
-            warn(
-                "times in an hour that their zone repeats or skips are compared without their fold, as "
-                "Python does within a zone; astimezone(UTC) compares their instants"
-            )
-        if later != offset and not is_ordered:
-            head = b"F" + _text(str(value.tzinfo).encode())
-    since = clock - datetime(1970, 1, 1, tzinfo=None if offset is None else UTC)
-    return head + _nanoseconds(since, getattr(value, "nanosecond", 0))
+def _moment(value: datetime, _: bool) -> bytes:
+    offset = value.utcoffset()
+    since = datetime.combine(value.date(), value.time()) - datetime(1970, 1, 1) - (offset or timedelta(0))
+    return (b"T" if offset is None else b"Z") + _nanoseconds(since, getattr(value, "nanosecond", 0))
 
 
 def _time(value: time, _: bool) -> bytes:

@@ -3,25 +3,26 @@
 Theory of operation
 -------------------
 *Identity.*  Keys that are equal in Python are one key, as in a dict, and the first of them that came stands
-for all: `Colour.RED` of a `class Colour(str, Enum)` is `"red"`, a namedtuple is its tuple, and so are two
-Decimals of one value and two datetimes of one instant.  But the types of numbers stay apart: `1`, `1.0`,
-`True` and `Decimal(1)` are four keys, and `0.0` and `-0.0` are two.
+for all: `1`, `1.0`, `True` and `Decimal(1)` are one, `Colour.RED` of a `class Colour(str, Enum)` is `"red"`,
+and a namedtuple is its tuple.  Numbers compare exactly, so `2**53 + 1` equals no float.  Times with a zone
+compare as instants, which Python does not do in the hour that a zone repeats.
 
-*Order.*  By type rank (None, bool, int, float, str, bytes, tuple, then `special_keys`), then by value;
-tuples element by element.  Columns of one type, which is nearly all, are sorted by C comparisons without a
-key function.  `order_key` is equal for equal keys only, so it tells them apart, too.
+*Order.*  By rank (None, numbers, str, bytes, tuple, then `special_keys`), then by value; tuples element by
+element.  Columns of one type, which is nearly all, are sorted by C comparisons without a key function.
+`order_key` is equal for equal keys only, so it tells them apart, too.
 
-*Partition.*  xxh3-64 of the encoded key, modulo the number of partitions: stable across processes,
-machines and versions, as the builtin `hash` is not.  What msgpack does not know is encoded as its
-`order_key`, so that equal keys have one partition.
+*Partition.*  xxh3-64 of the encoded key, modulo the number of partitions: stable across processes and
+machines, as the builtin `hash` is not.  Equal keys must have one encoding.  So a number is encoded as the
+first of these that equals it: an integer of 64 bits, a float, a longer integer, a Decimal.  Anything else
+that msgpack does not know is encoded as its `order_key`.
 """
 
 from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
-from itertools import repeat
-from math import copysign
+from datetime import date, datetime, time, timedelta, timezone
+from itertools import chain, repeat
 from operator import is_, itemgetter
 from typing import Any, NamedTuple
 
@@ -40,9 +41,13 @@ Pair = tuple[Any, Any]
 # The compiled core calls the hash function of this file directly.
 HASH_LIBRARY = getattr(getattr(xxhash, "_xxhash", None), "__file__", "/").encode(errors="surrogateescape")
 
-_RANK = {type(None): 0, bool: 1, int: 2, float: 3, str: 4, bytes: 5, tuple: 6}
+_RANK = {type(None): 0, bool: 2, int: 2, float: 2, str: 4, bytes: 5, tuple: 6}
 _EXT_ORDER = 100
+_DECIMAL_MARK = 7  # no rank
 _ALWAYS_NORMAL = frozenset({str, bytes, int, bool, type(None)})
+_HASHED_AS_THEY_ARE = frozenset({str, bytes, int, type(None), date, datetime})
+# Python writes no longer integer as text, so none can be sent.
+_MAX_INTEGER_DIGITS = 4300
 
 
 def normal_key(key: Any) -> Any:
@@ -81,14 +86,24 @@ def normal_key(key: Any) -> Any:
 
 def _of_numpy(key: Any) -> Any:
     """Return the Python value of a scalar of numpy's."""
-    if key.dtype.kind == "M":
-        in_us = key.astype("M8[us]")
-        if in_us == key:  # else nanoseconds, which stay a whole number
-            return normal_key(in_us.item())
+    if key.dtype.kind in "mM" and key == key:
+        return _of_numpy_time(key)
     plain = key.item()
     if type(plain) is type(key):  # a long double
         plain = float(key)
     return normal_key(plain)
+
+
+def _of_numpy_time(key: Any) -> Any:
+    """Its `item` is a date, a datetime, a timedelta or an integer, as the unit happens to be."""
+    in_us = key.astype(f"{key.dtype.kind}8[us]")
+    has_no_length = key.dtype.name in ("timedelta64", "timedelta64[Y]", "timedelta64[M]")
+    if has_no_length or in_us != key or type(plain := in_us.item()) is int:
+        raise BadKey(
+            f"the {key.dtype} {short_repr(key)} cannot be a key, since no datetime or timedelta equals it; "
+            'use its astype("int64"), or round it to microseconds'
+        )
+    return plain
 
 
 def _bad_key(key: Any) -> BadKey:
@@ -97,6 +112,8 @@ def _bad_key(key: Any) -> BadKey:
         hint = "; use a tuple"
     elif isinstance(key, (bytearray, memoryview)):
         hint = "; use bytes(…)"
+    elif isinstance(key, (str, bytes, int, float, tuple, date, time, timedelta)):
+        hint = "; its class behaves unlike its base, so convert it to that"
     return BadKey(
         f"the {type(key).__name__} {short_repr(key)} cannot be a key{hint}: "
         "keys are None, bool, int, float, str, bytes, dates, times, Decimals, UUIDs, enums or tuples of these"
@@ -112,7 +129,7 @@ def are_normal_pairs(pairs: list[Any]) -> bool:
 
 
 def is_one_key(left: Any, right: Any) -> bool:
-    """True when two keys are one: equal, and of one type where they are numbers."""
+    """True when two keys are one."""
     if left is right:
         return True
     return bool(order_key(normal_key(left)) == order_key(normal_key(right)))
@@ -134,8 +151,6 @@ def order_key(key: Any) -> Any:
     kind = type(key)
     if kind is tuple:
         return 6, tuple(map(order_key, key))
-    if kind is float:
-        return 3, key, copysign(1.0, key)
     rank = _RANK.get(kind)
     if rank is not None:
         return rank, (0 if key is None else key)
@@ -152,7 +167,7 @@ def order_key(key: Any) -> Any:
 
 
 def is_plain(key: Any) -> bool:
-    """Whether a key is of msgpack's types and tuples, and so has no equal of another form."""
+    """Whether a key is of msgpack's types and tuples."""
     kind = type(key)
     return kind in _RANK and (kind is not tuple or all(map(is_plain, key)))
 
@@ -165,11 +180,24 @@ def plain_form(key: Any) -> Any:
     return tuple(map(plain_form, key)) if isinstance(key, tuple) else key
 
 
+def unambiguous(key: Any) -> Any:
+    """Give each time in a zone's repeated hour a fixed offset, so that Python compares it by its instant."""
+    if isinstance(key, tuple):
+        items = tuple(map(unambiguous, key))
+        return key if all(map(is_, items, key)) else tuple.__new__(type(key), items)
+    if not isinstance(key, datetime) or key.tzinfo is None:
+        return key
+    offset = key.utcoffset()
+    if offset is None or key.replace(fold=1 - key.fold).utcoffset() == offset:
+        return key
+    return key.replace(tzinfo=timezone(offset), fold=0)
+
+
 _OWN_KINDS = frozenset({"date", "timedelta", "UUID", "enum"})
 
 
 def equals_its_like(key: Any) -> bool:
-    """Whether whatever equals a key, in Python, is the same key: so it is with strings, but not with 1."""
+    """Whether whatever equals a key, in Python, is the same key. 1 equals a Fraction, which is none."""
     kind = type(key)
     if kind is str or kind is bytes or key is None:
         return True
@@ -180,7 +208,7 @@ def equals_its_like(key: Any) -> bool:
     return kind_of(kind).name in _OWN_KINDS and not isinstance(key, (int, float))
 
 
-_SORTED_BY_C = frozenset({str, bytes, int, bool})
+_SORTED_BY_C = frozenset({str, bytes, int, bool, float})
 
 
 def sorts_by_itself(keys: Sequence[Any]) -> bool:
@@ -191,21 +219,60 @@ def sorts_by_itself(keys: Sequence[Any]) -> bool:
     kind = kinds.pop()
     if kind is tuple:
         shapes = {tuple(map(type, key)) for key in keys}
-        # Tuples of one shape compare by C unless an element is itself a tuple or a float (-0.0, 0.0).
+        # Tuples of one shape compare by C unless an element is itself a tuple.
         return len(shapes) == 1 and _SORTED_BY_C.issuperset(shapes.pop())
     return kind in _SORTED_BY_C
 
 
 def sort_keys(keys: list[Any]) -> None:
-    """Sort keys in place, by type rank, then value."""
+    """Sort keys in place, by rank, then value."""
     keys.sort(key=None if sorts_by_itself(keys) else order_key)
+
+
+def hashed_forms(keys: list[Any]) -> Iterable[Any]:
+    """Give floats and bools the form in which they are hashed: msgpack never passes them to `mark_key`."""
+    kinds = set(map(type, keys))
+    if kinds == {tuple}:
+        kinds = set(map(type, chain.from_iterable(keys)))
+    return keys if kinds <= _HASHED_AS_THEY_ARE else map(_hashed_form, keys)
+
+
+def _hashed_form(key: Any) -> Any:
+    if isinstance(key, float):
+        number = float.__float__(key)
+        return int(number) if number.is_integer() and _has_64_bits(number) else number
+    if isinstance(key, tuple):
+        return tuple(map(_hashed_form, key))
+    return int(key) if type(key) is bool else key
+
+
+def _has_64_bits(number: Any) -> bool:
+    return bool(-(1 << 63) <= number < 1 << 64)
 
 
 def mark_key(key: Any) -> Any:
     """Say how msgpack shall carry a part of a key, so that equal keys have equal bytes."""
-    if type(key) is int:
-        return mark(key)
-    return msgpack.ExtType(_EXT_ORDER, pack_marked(order_key(key)))
+    order = order_key(key)
+    if order[0] == _RANK[int]:
+        return _mark_number(order[1])
+    return msgpack.ExtType(_EXT_ORDER, pack_marked(order))
+
+
+def _mark_number(number: Any) -> Any:
+    """Return the form of a Decimal, or of an integer beyond 64 bits."""
+    from decimal import Decimal
+
+    from mapreduce.records.values.special_keys import without_zeros
+
+    exact = Decimal(number)
+    is_whole = exact.is_finite() and exact == exact.to_integral_value()
+    if is_whole and _has_64_bits(exact):
+        return int(exact)
+    if Decimal.from_float(near := float(exact)) == exact:
+        return near
+    if is_whole and exact.adjusted() < _MAX_INTEGER_DIGITS:
+        return mark(int(exact))
+    return msgpack.ExtType(_EXT_ORDER, pack_marked((_DECIMAL_MARK, without_zeros(exact))))
 
 
 class Partitions:
@@ -226,7 +293,7 @@ class Partitions:
             found := compiled.core.partitions(keys, count, xxh3_64_intdigest, HASH_LIBRARY)
         ):
             return found
-        return [digest % count for digest in map(xxh3_64_intdigest, map(self._pack, keys))]
+        return [digest % count for digest in map(xxh3_64_intdigest, map(self._pack, hashed_forms(keys)))]
 
 
 def in_key_order(keys: list[Any], rows: list[Any], *, distinct: bool) -> tuple[list[Any], list[Any]]:
@@ -260,7 +327,7 @@ def cuts_at(borders: Sequence[Any], keys: Sequence[Any]) -> list[int]:
     Args:
         borders, keys: Both must be in key order.
     """
-    # What stands between two keys of one type has that type; tuples have shapes besides.
+    # What stands between two keys of one of these types compares with it; tuples have shapes besides.
     kinds = set(map(type, (*keys[:1], *keys[-1:], *borders)))
     if kinds in ({str}, {bytes}, {int}):
         return [bisect_right(keys, border) for border in borders]

@@ -2,35 +2,27 @@
 
 A sort key for each value costs several times as much as the sort. So values are first checked column by
 column. If each position holds one plain type, Python's own comparison gives the same order.
-
-Shell: warns.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import date, datetime, timedelta, timezone
-from itertools import filterfalse
-from math import copysign, isnan
+from math import isnan
 from operator import attrgetter, itemgetter
 from typing import Any
 
 from mapreduce.errors import BadKey, BadValue
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import normal_key, order_key
-from mapreduce.system.warning_lines import warn
 
 __all__ = ["OrderAsKeys"]
 
-_NUMBERS = ("bool", "int", "float", "Decimal")
 _ALWAYS_ALIKE = frozenset({str, bytes, int, bool, date, timedelta})
 
 
 class OrderAsKeys:
     """Makes the sort keys of one task's values."""
-
-    def __init__(self) -> None:
-        self._numbers: set[tuple[tuple[int, ...], str]] = set()
 
     def __call__(self, value: Any) -> Any:
         try:
@@ -40,28 +32,11 @@ class OrderAsKeys:
                 f"value {short_repr(value)} cannot be sorted: sort_values=True sorts what could be keys; "
                 "give it a function that makes a sort key of a value"
             ) from None
-        self._note_numbers(key, ())
         return order_key(key)
 
     def __sorts_natively__(self, values: Sequence[Any]) -> bool:
         """Whether these values get the same order without sort keys."""
-        if not _compare_alike(values, (tuple, list)):
-            return False
-        self(values[0])  # all have its types, which the warning must know
-        return True
-
-    def _note_numbers(self, key: Any, place: tuple[int, ...]) -> None:
-        """Warn once a task has seen numbers of two types at one position of its values."""
-        if isinstance(key, tuple):
-            for at, item in enumerate(key):
-                self._note_numbers(item, (*place, at))
-        elif (kind := type(key).__name__) in _NUMBERS and (place, kind) not in self._numbers:
-            if any((place, other) in self._numbers for other in _NUMBERS):
-                warn(
-                    "sort_values=True orders by type first, so that 3 comes before 2.5; for Python's order "
-                    "of numbers of several types, pass sort_values=lambda value: value"
-                )
-            self._numbers.add((place, kind))
+        return _compare_alike(values, (tuple, list))
 
 
 def _compare_alike(values: Sequence[Any], sequences: tuple[type, ...] = (tuple,)) -> bool:
@@ -73,9 +48,8 @@ def _compare_alike(values: Sequence[Any], sequences: tuple[type, ...] = (tuple,)
     if kind in sequences:
         columns = (list(map(itemgetter(at), values)) for at in range(len(values[0])))
         return len(set(map(len, values))) == 1 and all(map(_compare_alike, columns))
-    if kind is float:  # NaN is refused, and -0.0 comes before 0.0
-        zeros = filterfalse(None, values)
-        return not any(map(isnan, values)) and all(copysign(1, zero) > 0 for zero in zeros)
+    if kind is float:  # NaN is refused
+        return not any(map(isnan, values))
     if kind is datetime:  # within a zone whose offset changes, Python compares clocks and not instants
         return set(map(type, map(attrgetter("tzinfo"), values))) in ({type(None)}, {timezone})
     return kind in _ALWAYS_ALIKE

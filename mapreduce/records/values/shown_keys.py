@@ -111,13 +111,11 @@ class _Reader:
             case "M" | "O":
                 items = self._items() if tag == "M" else self.value()
                 return _Text("{" + ", ".join(f"{key!r}: {value!r}" for key, value in items) + "}")
-        return self._time(tag) if tag in "dDTZFhH" else self._object(tag)
+        return self._time(tag) if tag in "dDTZhH" else self._object(tag)
 
     def _time(self, tag: str) -> object:
         if tag == "d":
             return date.fromordinal(int.from_bytes(self._take(4)))
-        if tag == "F":
-            self._text()  # the zone's name
         span = timedelta(microseconds=(int.from_bytes(self._take(10)) - (1 << 79)) // 1000)
         if tag == "D":
             return span

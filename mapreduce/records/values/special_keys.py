@@ -1,13 +1,10 @@
 """The order among keys of types beyond msgpack's: Decimals, dates and times, UUIDs, enums.
 
-Each type has a rank behind tuples, in the order of the table below.  Equal keys have equal positions, as in a
-Python dict:
+Decimals stand among the other numbers.  Each other type has a rank behind tuples, in this order:
 
-    Decimal     by value, whatever its exponent: 1.0 is 1.00
     date
     datetime    without a time zone
-    datetime    with one: by instant; one that the end of summer time makes ambiguous equals only itself,
-                whatever its `fold`
+    datetime    with one: by instant
     time        without an offset, then those with one, by the time in UTC
     timedelta
     UUID        as a number
@@ -24,7 +21,7 @@ from typing import Any
 from mapreduce.errors import BadKey
 from mapreduce.records.values.kinds import kind_of, microseconds_of
 
-__all__ = ["place_of"]
+__all__ = ["place_of", "without_zeros"]
 
 
 def place_of(key: Any, order_of: Callable[[Any], Any]) -> tuple[Any, ...]:
@@ -36,20 +33,18 @@ def place_of(key: Any, order_of: Callable[[Any], Any]) -> tuple[Any, ...]:
     """
     match kind_of(type(key)).name:
         case "Decimal":
-            return 7, _without_zeros(key)
+            return 2, key
         case "date":
             return 8, key.toordinal()
         case "datetime":
-            if key.tzinfo is None:
-                return 9, key.toordinal(), _since_midnight_us(key)
-            return _instant(key)
+            return _moment(key) + _beyond_microseconds(key, "nanosecond")
         case "time":
             offset = key.utcoffset()
             if offset is None:
                 return 11, _since_midnight_us(key)
             return 12, _since_midnight_us(key) - microseconds_of(offset)
         case "timedelta":
-            return 13, microseconds_of(key)
+            return 13, microseconds_of(key), *_beyond_microseconds(key, "nanoseconds")
         case "UUID":
             return 14, key.bytes
         case "enum":
@@ -63,7 +58,7 @@ def place_of(key: Any, order_of: Callable[[Any], Any]) -> tuple[Any, ...]:
             raise BadKey(f"a {name} cannot be a key")
 
 
-def _without_zeros(number: Any) -> Any:
+def without_zeros(number: Any) -> Any:
     """Return a Decimal with the least number of digits that say its value exactly."""
     sign, digits, exponent = number.as_tuple()
     if not isinstance(exponent, int):  # infinity
@@ -79,10 +74,15 @@ def _since_midnight_us(value: Any) -> int:
     return int(((value.hour * 60 + value.minute) * 60 + value.second) * 1_000_000 + value.microsecond)
 
 
-def _instant(value: Any) -> tuple[Any, ...]:
-    first = value.replace(fold=0)
-    offset = first.utcoffset()
+def _moment(value: Any) -> tuple[Any, ...]:
+    offset = value.utcoffset()
+    if offset is None:
+        return 9, value.toordinal(), _since_midnight_us(value)
     instant_us = value.toordinal() * 86_400_000_000 + _since_midnight_us(value) - microseconds_of(offset)
-    # Python takes a time that its zone has twice, or never, for unequal to any time of another zone.
-    is_doubtful = value.replace(fold=1).utcoffset() != offset
-    return 10, instant_us, str(value.tzinfo) if is_doubtful else ""
+    return 10, instant_us, ""  # the string is hashed: without it, these keys would change their partitions
+
+
+def _beyond_microseconds(value: Any, name: str) -> tuple[int, ...]:
+    """Return the nanoseconds of a value of pandas, if it has any."""
+    nanoseconds = getattr(value, name, 0)
+    return (nanoseconds,) if nanoseconds else ()

@@ -266,7 +266,6 @@ class PlainAttempt(RowAttempt):
         form.blank_keys = self._fields.blank_keys
         form.remedy = self._fields.remedy
         form.has_whole_input = not (step.after or step.sides) and step.mapper is None
-        form.is_from_columns = hasattr(step.mapper, "names_rows") and self._fields.is_from_parquet
         form.warn = warn
         form.new_spill = SpilledBlocks
         reducer: Any = form.reducer

@@ -32,9 +32,9 @@ from mapreduce.records.columns.checks import writes_tables
 from mapreduce.records.columns.conversion import keys_of, rows_in_chunks
 from mapreduce.records.columns.encoding import encoded_tables
 from mapreduce.records.columns.hashing import partitions_of, partitions_of_rows
-from mapreduce.records.columns.ordering import group, with_one_zero
+from mapreduce.records.columns.ordering import Sorted, group, with_one_zero
 from mapreduce.records.columns.plain_rows import Names, key_among, names_of
-from mapreduce.records.columns.reduction import CALL_BYTES, Reduction, UserReduction
+from mapreduce.records.columns.reduction import CALL_BYTES, Reduction, SurveyNeeded, UserReduction
 from mapreduce.records.columns.schemas import empty_table
 from mapreduce.records.columns.shuffle import (
     Sorter,
@@ -133,8 +133,10 @@ class TableAttempt(RowAttempt):
 
     def _tables(self, split: Split) -> Iterator[pa.Table]:
         """Yield the tables of a split, mapped and prepared for the reduction."""
+        # A shuffle of tables gives a key one type. Without it, 1 would become 1.0 in some batches only.
+        exact = () if self._writes_tables and not self._step.map_only else self._reduction.key
         for file in self._mapped_apart(split):
-            for table in self._mapped_tables(file, self._reduction.key):
+            for table in self._mapped_tables(file, exact):
                 if self._step.operation is not None:
                     table = self._fitted_to(self._step.operation, table, file)
                 if table.num_columns or len(table):
@@ -252,8 +254,20 @@ class TableAttempt(RowAttempt):
         failpoint("attempt.reduce")
         reduction = self._reduction
         if self._key_is_whole_row:  # the sorter needs all column names first
-            for table in self._received(order):
-                reduction.receive(table)
+            reduction.survey(self._received(order))
+        try:
+            sorter, chunks = self._sorted(order)
+        except SurveyNeeded:
+            reduction.survey(self._received(order))
+            sorter, chunks = self._sorted(order)
+        self._meter.input_read()
+        self._write_part(reduction.reduce(chunks), order.out_path)
+        self._done.records_in = sum(run.values for run in order.runs)
+        self._done.spilled_bytes = sorter.spilled_bytes
+
+    def _sorted(self, order: ReduceOrder) -> tuple[Sorter, Iterator[Sorted]]:
+        """Receive all tables of a partition, and begin to yield their rows in order."""
+        reduction = self._reduction
         tables = _with_first_computed(map(reduction.receive, self._received(order)))
         if self._key_is_whole_row:
             tables = (filled_up(table, reduction.key) for table in tables)
@@ -261,11 +275,7 @@ class TableAttempt(RowAttempt):
         has_wide_rows = isinstance(reduction, aggregates.AggregateColumns | rearranging.RearrangeColumns)
         sorted_bytes = self._held_bytes * (2 if has_wide_rows else 1)
         sorter = Sorter(reduction.key, reduction.then, self._files, sorted_bytes, reduction.sort)
-        chunks = _with_first_computed(sorter.sorted(tables, only_groups=reduction.only_groups))
-        self._meter.input_read()
-        self._write_part(reduction.reduce(chunks), order.out_path)
-        self._done.records_in = sum(run.values for run in order.runs)
-        self._done.spilled_bytes = sorter.spilled_bytes
+        return sorter, _with_first_computed(sorter.sorted(tables, only_groups=reduction.only_groups))
 
     def _received(self, order: ReduceOrder) -> Iterator[pa.Table]:
         """Yield the tables of a partition. Raise `JobDefinitionError` if no input has a needed column."""

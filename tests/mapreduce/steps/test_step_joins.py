@@ -97,8 +97,8 @@ def test_a_broadcast_join_keeps_the_order_of_the_left_rows(how: str, seed: int, 
 
 def test_a_broadcast_join_refuses_keys_of_different_types(tmp_path: Path) -> None:
     join = broadcast([{"k": 2}], False, tmp_path, "k")
-    with pytest.raises(JobError, match="the key 'k' is float in the left table and int"):
-        join.row({"k": 2.0})
+    with pytest.raises(JobError, match="the key 'k' is str in the left table and int"):
+        join.row({"k": "2"})
     with pytest.raises(JobError, match="the key 'k' is string in the left table and int64"):
         list(join.tables(pa.table({"k": ["2"]})))
     assert sum(map(len, join.tables(pa.table({"k": pa.array([2], pa.int8())})))) == 1

@@ -72,8 +72,6 @@ _ADVICE = (
     ("inferSchema", "types", "leave it out: types are inferred"),
     ("lsuffix rsuffix suffix suffixes", "join", "leave it out: a repeated column gets the suffix _right"),
     ("keep", "distinct", "the first row stays; to keep another, sort before it"),
-    ("key", "min", "use sort(key).take(1)"),
-    ("key", "max", "use sort(key, reverse=True).take(1)"),
     ("n", "sample", "use fraction=, and limit(n) after it"),
     ("replace withReplacement", "sample", "leave it out: no row is drawn twice"),
     ("max_retries retries", "max_attempts", "use max_attempts=, which counts the first attempt too"),

@@ -218,6 +218,13 @@ def reduced(parent: Node, function: Callable[[Any, Any], Any]) -> Node:
     return _users(parent, "fold", of_tasks.Reducing(function), Call.of_two("reduce", function))
 
 
+def best_candidates(parent: Node, method: str, key: Callable[..., Any], better: Callable[..., Any]) -> Node:
+    """Return (key, row) for each task's best row; see `Dataset.min`."""
+    call = Call.of(method, key)
+    candidates = _users(parent, "flat_map", of_tasks.Candidate(call), call)
+    return own(candidates, "fold", of_tasks.Reducing(better), str(call))
+
+
 def distinct(parent: Node, key: Key, partitions: int | None) -> Node:
     """See `Dataset.distinct`."""
     functions: dict[str, Any] = {"combiner": of_tasks.first_pair, "reducer": of_tasks.First(1).reducer}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Callable
 from contextlib import nullcontext
 from datetime import UTC, datetime, time
@@ -95,20 +96,6 @@ def test_lost_nanoseconds_are_warned_of(told: Told) -> None:
     assert "loses its nanoseconds" in told()
 
 
-@pytest.mark.parametrize(
-    ("values", "warns"),
-    [
-        ([3, 2.5], True),
-        ([("a", 3), ("a", Decimal(2))], True),
-        ([3, 2, None], False),
-        ([(3, 0.5), (2, 1.5)], False),
-    ],
-)
-def test_values_sorted_by_number_type_are_warned_of(told: Told, values: list[Any], warns: bool) -> None:
-    rr.items([("k", value) for value in values]).group(rr.identity, sort_values=True).collect()
-    assert ("orders by type first" in told()) == warns
-
-
 @pytest.mark.parametrize("broadcast", [False, True])
 @pytest.mark.parametrize("in_columns", [False, True])
 def test_a_join_without_the_right_columns_is_warned_of(told: Told, broadcast: bool, in_columns: bool) -> None:
@@ -191,7 +178,6 @@ def test_a_broadcast_join_whose_rows_end_up_alike_is_silent(told: Told) -> None:
     "engine", ["inline", *(pytest.param(one, marks=pytest.mark.slow) for one in ("embedded", "peers"))]
 )
 def test_every_engine_warns_in_an_action_and_in_a_job(told: Told, engine: str) -> None:
-    first = datetime(2024, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
     Path("right").write_text('{"id": 1, "b": 7}\n')
     rows, heard = rr.items([{"id": 1}, {"id": 1, "a": 2}], per_task=1), list[str]()
     both = rows.map_tables(lambda table: table).union(
@@ -211,8 +197,8 @@ def test_every_engine_warns_in_an_action_and_in_a_job(told: Told, engine: str) -
         with rr.session(**options):
             assert both.count() == 4
             assert_both_are_heard()
-            assert rr.items([0, 1]).map(lambda fold: first.replace(fold=fold)).distinct().count() == 1
-    assert "compared without their fold" in "".join(heard) + told()
+            assert rr.items([0, 0]).map(lambda count: Counter(a=count)).distinct().count() == 1
+    assert "compared without its zeros" in "".join(heard) + told()
 
 
 def test_two_functions_may_get_different_tables(told: Told) -> None:
@@ -237,17 +223,14 @@ def test_a_keep_that_changes_a_table_is_warned_of(told: Told, reader: Any, words
     assert words in told() if words else not told()
 
 
-def test_times_in_a_repeated_hour_are_equal_as_in_python(told: Told) -> None:
+def test_times_in_a_repeated_hour_compare_as_instants(told: Told) -> None:
     first = datetime(2024, 10, 27, 2, 30, tzinfo=ZoneInfo("Europe/Berlin"))
     times = [first, first.replace(fold=1), first.replace(hour=5), first.replace(hour=5, fold=1)]
     times += [one.astimezone(UTC) for one in times]
     found = rr.items(times).group_by(lambda one: one).map(lambda _, rows: len(rows)).collect()
-    assert sorted(found) == sorted(map(times.count, set(times))) == [1, 1, 2, 4]
-    assert "compared without their fold" in told()
-    forget_warnings()
-    assert (rr.items([first, *times[2:]]).distinct().count(), told()) == (4, "")
+    assert (sorted(found), told()) == ([2, 2, 4], "")
     times = [first.replace(minute=45), first.replace(fold=1), first]
-    assert [(one.minute, one.fold) for one in rr.items(times).sort()] == [(30, 1), (30, 0), (45, 0)]
+    assert [(one.minute, one.fold) for one in rr.items(times).sort()] == [(30, 0), (45, 0), (30, 1)]
 
 
 def test_a_uuid_that_becomes_text_is_warned_of(told: Told) -> None:

@@ -3,8 +3,13 @@
 import math
 import random
 from collections import Counter
+from datetime import UTC, datetime
+from decimal import Decimal
 from fractions import Fraction
+from zoneinfo import ZoneInfo
 
+import pyarrow as pa
+import pyarrow.parquet as pq
 import pytest
 import ringreduce as rr
 
@@ -100,6 +105,54 @@ def test_the_totals_of_a_csv_column_are_those_of_its_numbers(inline, tmp_path):
     assert totals(rr.read_csv(tmp_path / "a.csv"), "n") == (19, 9, 10, 9.5)
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_a_key_chooses_the_first_best_row_as_in_plain_python(seed, inline):
+    chance = random.Random(seed)
+    pairs = [(at, chance.choice([None, math.nan, 1, 1.0, 2.5, 7, 7.0])) for at in range(20 * seed)]
+    known = [pair for pair in pairs if pair[1] is not None and not math.isnan(pair[1])]
+    dataset = rr.items(pairs, per_task=7)
+    rows = rr.items([{"at": at, "n": n} for at, n in pairs], per_task=7)
+    for name, best in (("min", min), ("max", max)):
+        wanted = best(known, key=lambda pair: pair[1], default=None)
+        assert repr(getattr(dataset, name)(key=lambda at, n: n)) == repr(wanted)
+        if pairs:
+            assert getattr(rows, name)(key="n")["at"] == wanted[0]
+
+
+def test_the_best_row_is_as_it_was_given_although_its_function_reuses_it(inline):
+    def reusing(count):
+        row = {}
+        for row["n"] in (count, 0):
+            yield row
+
+    assert rr.items([3, 5]).flat_map(reusing).max(key=lambda row: row["n"]) == {"n": 5}
+
+
+def test_the_instants_of_a_repeated_hour_are_counted_and_compared_apart(inline):
+    early = datetime(2026, 10, 25, 2, 40, tzinfo=ZoneInfo("Europe/Oslo"))
+    late = early.replace(minute=10, fold=1)
+    assert rr.items([early, late]).max(key=lambda time: time).fold == 1
+    counts = rr.items([early, early.replace(fold=1), early]).count_by_value()
+    assert {time.astimezone(UTC).hour: count for time, count in counts.items()} == {0: 2, 1: 1}
+
+
+def test_the_values_of_a_column_are_counted_with_its_gaps(inline, tmp_path):
+    (tmp_path / "a.csv").write_text("n,name\n9,a\n,b\n9,c\n")
+    (tmp_path / "a.jsonl").write_text('{"n": 9}\n{"name": "b"}\n{"n": 9.0}\n')
+    assert rr.read_csv("a.csv").count_by_value("n") == {9: 2, None: 1}
+    assert rr.read_json("a.jsonl").count_by_value("n") == {9: 2, None: 1}
+
+
+@pytest.mark.parametrize("cents", [[110, None, 220], [100, 0, 0], [0], [None]])
+def test_the_mean_of_decimals_is_that_of_plain_python(cents, inline):
+    prices = [None if one is None else Decimal(one).scaleb(-2) for one in cents]
+    known = [price for price in prices if price is not None]
+    pq.write_table(pa.table({"price": pa.array(prices, pa.decimal128(9, 2))}), "a.parquet")
+    wanted = repr(sum(known) / len(known) if known else None)
+    assert repr(rr.items(prices, per_task=2).mean()) == wanted
+    assert repr(rr.read_parquet("a.parquet").mean("price")) == wanted
+
+
 def test_map_values_passes_a_tuple_whole_and_builds_a_class(inline):
     class Longer:
         def __call__(self, value):
@@ -127,6 +180,10 @@ def test_a_function_of_values_with_state_gets_its_file_whole(tmp_path):
         (lambda rows: rows.sum(), "name one of the columns of a row such as"),
         (lambda rows: rows.max("m"), "no column 'm'"),
         (lambda rows: rows.mean(len), "expected the name of a column"),
+        (lambda rows: rows.max(len), "for the row with the best value, pass key="),
+        (lambda rows: rows.min("n", key=len), "not both"),
+        (lambda rows: rows.count_by_value("m"), "no column 'm'"),
+        (lambda rows: rows.count_by_value(len), "expected the name of a column"),
         (lambda rows: rows.count_by_value(), "cannot be a key of a Counter"),
         (lambda rows: rows.group_by_key().collect(), "group_by_key takes pairs"),
         (lambda rows: rows.group_by_key(partitions=0), "group_by_key: partitions=0"),
@@ -137,8 +194,3 @@ def test_a_function_of_values_with_state_gets_its_file_whole(tmp_path):
 def test_a_mistake_is_named(program, message, inline):
     with pytest.raises(rr.JobDefinitionError, match=message):
         program(rr.items([{"n": 1, "o": 2}]))
-
-
-def test_a_key_of_max_leads_to_a_sort():
-    with pytest.raises(TypeError, match=r"use sort\(key, reverse=True\).take\(1\)"):
-        rr.items([1]).max(key=abs)

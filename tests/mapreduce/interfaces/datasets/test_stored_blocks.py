@@ -36,17 +36,17 @@ def test_states_that_the_table_has_added_combine_to_the_same_state(seed: int) ->
     form = AggregateForm(Aggregate(key=("k",), results=RESULTS), 1, False)
     keys = [0, "a", ("a",), (("a",),), (b"a",), (1,), (1.0,), (True,), (None,), ("long" * 9,), "long" * 9, ()]
     pairs = [(dice.choice(keys), (1, term(dice), term(dice))) for _ in range(300)]
-    expected: dict[str, list[Any]] = {}
+    expected: dict[Any, list[Any]] = {}
     for key, states in pairs:
-        expected.setdefault(repr(key), []).append(states)
+        expected.setdefault(key, []).append(states)
     groups = Groups(adds=form.codes)
     groups.add_pairs(iter(pairs))
     assert groups.pairs == len(pairs)
     found, columns = groups.take()
-    assert list(map(repr, found)) == list(expected)
+    assert repr(found) == repr(list(expected))
     assert sum(map(len, columns)) < len(pairs)
     for key, values in zip(found, columns, strict=True):
-        assert repr(form.combiner(key, values)) == repr(form.combiner(key, expected[repr(key)]))
+        assert repr(form.combiner(key, values)) == repr(form.combiner(key, expected[key]))
 
 
 @pytest.mark.parametrize("seed", range(40))

@@ -31,7 +31,7 @@ from tests.mapreduce.map_task import (
 def test_parts_between_borders_make_one_sorted_sequence(
     pairs: list[Pair], borders: list[Any], memory: Memory
 ) -> None:
-    borders = sorted({exactly(key): key for key in borders}.values(), key=in_order)
+    borders = sorted(set(borders), key=in_order)
     count = len(borders) + 1
     task = Map(partitions=count, splitter=split_by_borders(borders, count), grouped=False)
     parts = [merged([run], task) for run in task.run(pairs, memory)]

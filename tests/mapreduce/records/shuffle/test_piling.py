@@ -26,11 +26,11 @@ def collected(pairs: Iterable[Pair], sample_pairs: int = SAMPLE) -> GroupsOrPile
     return found
 
 
-def values_by_key(rows: Rows) -> dict[tuple[type, Any], list[Any]]:
+def values_by_key(rows: Rows) -> dict[Any, list[Any]]:
     columns = [[row] for row in rows.rows] if rows.is_single else rows.rows
-    found: dict[tuple[type, Any], list[Any]] = {}
+    found: dict[Any, list[Any]] = {}
     for key, values in zip(rows.keys, columns, strict=True):
-        found.setdefault((type(key), key), []).extend(values)
+        found.setdefault(key, []).extend(values)
     return found
 
 
@@ -43,9 +43,9 @@ keys = st.integers(0, 60) | st.sampled_from(["a", "b", b"a", True, 1.0, None, ("
 
 @given(st.lists(st.tuples(keys, st.integers()), max_size=120), st.sampled_from([1, 5, 20]))
 def test_every_key_keeps_its_values_in_their_order_piled_or_not(pairs: list[Pair], sample: int) -> None:
-    expected: dict[tuple[type, Any], list[Any]] = {}
+    expected: dict[Any, list[Any]] = {}
     for key, value in pairs:
-        expected.setdefault((type(key), key), []).append(value)
+        expected.setdefault(key, []).append(value)
     assert values_by_key(collected(pairs, sample).take_rows()) == expected
 
 

@@ -39,16 +39,15 @@ def test_generated_values_get_the_order_of_their_sort_keys() -> None:
         columns = dice.choices(COLUMNS, k=dice.randint(1, 3))
         shape: Any = dice.choice([tuple, list, next, lambda cells: (0, tuple(cells))])
         values = [shape(map(dice.choice, columns)) for _ in range(6)]
-        with patch.object(order_as_keys, "warn"):
-            wanted = sorted(values, key=OrderAsKeys())
-            sort_values(["key"], [values], OrderAsKeys())
+        wanted = sorted(values, key=OrderAsKeys())
+        sort_values(["key"], [values], OrderAsKeys())
         assert repr(values) == repr(wanted)
 
 
 def test_plain_values_need_no_sort_key_each() -> None:
     with patch.object(order_as_keys, "order_key") as order_key:
         sort_values(["key"], [[(-n, n / 2, "a") for n in range(50)]], OrderAsKeys())
-    assert order_key.call_count == 1
+    assert order_key.call_count == 0
 
 
 @pytest.mark.parametrize("values", [[1.0, nan], [(1, [2]), (0, [3])]])
@@ -57,9 +56,7 @@ def test_what_could_be_no_key_is_refused_under_its_key(values: list[Any]) -> Non
         sort_values(["bad"], [values], OrderAsKeys())
 
 
-def test_numbers_of_two_types_are_warned_of_although_each_call_has_one() -> None:
-    order = OrderAsKeys()
-    with patch.object(order_as_keys, "warn") as warn:
-        sort_values(["a"], [[2, 1]], order)
-        sort_values(["b"], [[2.5, 1.5]], order)
-    warn.assert_called_once()
+def test_numbers_of_any_type_sort_by_value() -> None:
+    values = [3, 2.5, None, 10, True, 0.5]
+    sort_values(["key"], [values], OrderAsKeys())
+    assert values == [None, 0.5, True, 2.5, 3, 10]

@@ -6,6 +6,8 @@ import enum
 import math
 from collections import Counter, namedtuple
 from collections.abc import Iterator
+from datetime import UTC, datetime
+from decimal import Decimal
 from typing import Any
 
 import numpy as np
@@ -31,8 +33,8 @@ from tests.mapreduce.contract import CONFUSABLE, compare, exactly, in_order, key
 def grouped(pairs: list[tuple[Any, Any]]) -> dict[Any, list[Any]]:
     found: dict[Any, list[Any]] = {}
     for key, value in pairs:
-        found.setdefault(exactly(key), []).append(value)
-    return found
+        found.setdefault(key, []).append(value)
+    return {exactly(key): values for key, values in found.items()}
 
 
 def taken(groups: Groups) -> dict[Any, list[Any]]:
@@ -47,7 +49,7 @@ def taken(groups: Groups) -> dict[Any, list[Any]]:
 
 @given(st.lists(keys), st.integers(1, 5))
 @pytest.mark.slow
-def test_pairs_are_grouped_exactly_by_type_and_value(some: list[Any], chunk: int) -> None:
+def test_pairs_are_grouped_as_in_a_dict(some: list[Any], chunk: int) -> None:
     pairs = [(key, number) for number, key in enumerate(some)]
     groups = Groups()
     for start in range(0, len(pairs), chunk):
@@ -220,7 +222,7 @@ def test_the_confusable_keys_are_listed_in_key_order() -> None:
     assert sorted(CONFUSABLE, key=in_order) == CONFUSABLE
     shuffled = CONFUSABLE[::-1]
     sort_keys(shuffled)
-    assert list(map(exactly, shuffled)) == list(map(exactly, CONFUSABLE))
+    assert shuffled == CONFUSABLE
 
 
 @pytest.mark.slow
@@ -234,7 +236,7 @@ def test_keys_sort_by_type_rank_then_value(some: list[Any]) -> None:
 @pytest.mark.slow
 @given(keys, keys)
 def test_order_keys_are_equal_only_for_one_key(left: Any, right: Any) -> None:
-    assert (order_key(left) == order_key(right)) is (exactly(left) == exactly(right))
+    assert (order_key(left) == order_key(right)) is (left == right)
     assert (order_key(left) < order_key(right)) is (compare(left, right) < 0)
 
 
@@ -265,7 +267,7 @@ def test_rows_go_with_their_keys_and_equal_keys_keep_their_order(some: list[Any]
     assert rows == [row for _, row in expected]
 
 
-@given(kinds_of_one.flatmap(lambda kind: st.lists(kind, max_size=20, unique_by=exactly)))
+@given(kinds_of_one.flatmap(lambda kind: st.lists(kind, max_size=20, unique=True)))
 def test_distinct_keys_sort_with_their_rows(some: list[Any]) -> None:
     expected = sorted(((key, row) for row, key in enumerate(some)), key=lambda pair: in_order(pair[0]))
     found, rows = in_key_order(list(some), list(range(len(some))), distinct=True)
@@ -296,9 +298,10 @@ def test_a_key_has_one_partition_whatever_stands_beside_it(some: list[Any], coun
 
 
 def test_partitions_are_the_same_in_every_version() -> None:
-    # Recorded once: data that was partitioned by an older version must find its other half.
-    some = ["a", "é", b"a", 1, True, None, 1.0, ("a", 1), 2**70, "\ud800"]
-    assert Partitions(1000).of(some) == [376, 786, 712, 715, 421, 812, 950, 429, 70, 203]
+    # Recorded with 0.14.0. Only numbers that equal one of another type may have changed theirs since.
+    some = ["a", "é", b"a", 1, None, ("a", 1), 2**70 + 1, "\ud800", 0.5, Decimal("0.1")]
+    some += [datetime(2026, 1, 1), datetime(2026, 1, 1, tzinfo=UTC)]
+    assert Partitions(1000).of(some) == [376, 786, 712, 715, 812, 429, 585, 203, 367, 357, 541, 541]
 
 
 def test_keys_spread_over_all_partitions() -> None:
@@ -307,9 +310,12 @@ def test_keys_spread_over_all_partitions() -> None:
     assert all(800 < count < 1200 for count in counts.values())
 
 
-def test_confusable_keys_have_partitions_of_their_own() -> None:
-    found = Partitions(1 << 60).of(CONFUSABLE)
-    assert len(set(found)) == len(CONFUSABLE)
+def test_confusable_keys_share_a_partition_exactly_if_they_are_equal() -> None:
+    for found in (
+        Partitions(1 << 60).of(CONFUSABLE),
+        [Partitions(1 << 60).of([key])[0] for key in CONFUSABLE],
+    ):
+        assert len(set(found)) == len(set(zip(found, CONFUSABLE, strict=True))) == len(set(CONFUSABLE))
 
 
 # --- columns ------------------------------------------------------------------------------------------
