@@ -245,7 +245,9 @@ class SwarmResult(Result):
 
             shutil.move(fetched, path, shutil.copyfile)  # it copies between two mounts of one disk
         if not style.is_divided and (style != self._style or not self._view.out_format):
-            with open(path, "rb") as file, open(f"{path}.converted", "wb") as target:
+            from mapreduce.records.outputs.formats import for_readers
+
+            with open(path, "rb") as file, open(f"{path}.converted", "wb") as target, for_readers():
                 self._convert_part(file, target, style)
             os.replace(f"{path}.converted", path)
 

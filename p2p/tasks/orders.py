@@ -160,6 +160,7 @@ class TaskOrders:
             side_files=opened.side_files,
             work_dir=work_dir,
             out_format=setup.out_format or None,
+            is_printed=is_result and plan.lacks_output,
             split_bytes=opened.plan.split_bytes,
             memory_bytes=max(self._memory_bytes, setup.needs.get(MEMORY, 0)),
             asks_for_locks=True,

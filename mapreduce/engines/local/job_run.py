@@ -61,6 +61,7 @@ from mapreduce.system.masks import secrets_among
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import discard
+from mapreduce.system.work_directory import is_in_work_directory
 from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
@@ -232,6 +233,7 @@ class JobRun:
             side_files=self._side_files,
             work_dir=self._work,
             out_format=self.out_format(name),
+            is_printed=is_in_work_directory(str(self._options["output"])),
             split_bytes=self._options["split_bytes"],
             memory_bytes=self._memory_bytes,
             task_timeout_s=step.task_timeout_s or self._job.task_timeout_s,

@@ -404,6 +404,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         runs_once: Neither of two peers continues the job alone; see `p2p.jobs.recovery.pair_rules`.
         input_contents: If the user chose the job's id, this digest covers the contents of all inputs; see
             `p2p.client.sending.input_contents`.
+        lacks_output: The job has a format but no output, so its parts may be meant for a stream.
     """
 
     name: Text
@@ -441,6 +442,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     runs_once: bool = False
     input_contents: Hex = ""
     is_inner: bool | None = None
+    lacks_output: bool = False
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")

@@ -99,6 +99,7 @@ def spec_of(
             "split_bytes": split_bytes,
             "replicas": options["replicas"] or DEFAULT_REPLICAS,
             "out_format": _stored_format(options),
+            "lacks_output": options["output"] is None and bool(_stored_format(options)),
             "ttl_s": float(
                 options["ttl_s"] or (DEFAULT_KEEP_TTL_S if LAUNCH_STEP in job.steps else DEFAULT_TTL_S)
             ),

@@ -85,6 +85,8 @@ def _pieces(out_format: str, table: pa.Table, key: Names) -> Pieces | None:
     columns = dict(zip(table.column_names, map(contiguous, table.columns), strict=True))
     keys = [columns[name] for name in key]
     values = [column for name, column in columns.items() if name not in key]
+    if out_format in ("text", "lines") and keys and values and any(map(_breaks_line, (keys, values))):
+        return None  # the encoder of pairs refuses them, or writes them
     match out_format:
         case "text":
             return [*_field(keys, _text), b"\t", *_field(values, _text), b"\n"]
@@ -97,6 +99,14 @@ def _pieces(out_format: str, table: pa.Table, key: Names) -> Pieces | None:
         case "msgpack" if len(keys) == 1 >= len(values) and all(map(_is_record, columns.values())):
             return [b"\x92", *_packed(keys[0]), *(_packed(values[0]) if values else [b"\xc0"])]
     return None
+
+
+def _breaks_line(columns: Sequence[pa.Array]) -> bool:
+    """Several columns become JSON, which escapes line breaks."""
+    if len(columns) > 1 or not is_bytes(columns[0].type):
+        return False
+    data = bytes_of(columns[0])[1].tobytes()
+    return b"\n" in data or b"\r" in data
 
 
 def _field(columns: Sequence[pa.Array], alone: Callable[[pa.Array], Pieces]) -> Pieces:

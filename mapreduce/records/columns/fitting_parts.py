@@ -9,7 +9,7 @@ Shell: reads the table's files, and warns.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import date, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -26,7 +26,7 @@ from mapreduce.system.warning_lines import warn
 if TYPE_CHECKING:
     from mapreduce.records.outputs.folder_tables import Table
 
-__all__ = ["check_text", "stored_surveys"]
+__all__ = ["StoredColumns", "check_text"]
 
 # A column that seems new is looked for in so many folders.
 SEARCHED_FOLDERS = 400
@@ -80,35 +80,74 @@ def _opened(table: Table, part: str) -> Iterator[BinaryIO]:
         ) from None
 
 
-def stored_surveys(
-    table: Table, parts: Iterator[str], folder_types: Mapping[str, type], surveys: Sequence[bytes]
-) -> list[bytes]:
-    """Return surveys of the table's Parquet files, for the columns that the new rows have.
+class StoredColumns:
+    """The columns of a table's Parquet files.
 
-    New files take the common schema of all surveys, since other tools want one type in all files.
-
-    Raises:
-        OutputError: the table has another format, or a column has types that do not mix.
+    Args:
+        staying, replaced: They name a part of each such folder, from the latest.
     """
-    from mapreduce.records.columns.parquet_widening import columns_with_values, narrowed, schema_in, survey
 
-    unseen = {name for one in surveys for name in schema_in(one).names}
-    with_values = {name for one in surveys for name in columns_with_values(one)}
-    found = []
-    for count, part in enumerate(islice(parts, SEARCHED_FOLDERS), 1):
-        if not part.endswith(f".{PARQUET}"):
-            raise _other_format(part, _writer_of(_first_line(table, part)))
-        with _opened(table, part) as file:
+    def __init__(
+        self, table: Table, staying: Iterator[str], replaced: Iterator[str], folder_types: Mapping[str, type]
+    ) -> None:
+        self._table = table
+        self._staying = staying
+        self._replaced = replaced
+        self._folder_types = folder_types
+        self._surveys: dict[str, bytes] = {}  # of staying parts, each with the columns that it stands for
+
+    def types_for(self, surveys: Sequence[bytes]) -> dict[str, Any]:
+        """Return the stored type of each column that the new rows have too. Call this first, and once.
+
+        Raises:
+            OutputError: the table has another format.
+        """
+        from mapreduce.records.columns.parquet_widening import columns_with_values, schema_in
+
+        unseen = {name for one in surveys for name in schema_in(one).names}
+        with_values = {name for one in surveys for name in columns_with_values(one)}
+        for count, part in enumerate(islice(self._staying, SEARCHED_FOLDERS), 1):
+            if not part.endswith(f".{PARQUET}"):
+                raise _other_format(part, _writer_of(_first_line(self._table, part)))
+            schema, found = self._survey(part, unseen)
+            _check_stored_folders(part, schema, self._folder_types)
+            if names := schema_in(found).names:
+                self._surveys[part] = found
+                unseen.difference_update(names)
+            if not unseen or (count >= SAMPLED_FOLDERS and unseen.isdisjoint(with_values)):
+                break
+        known = list(self._surveys.values())
+        for part in islice(self._replaced, SAMPLED_FOLDERS if unseen else 0):
+            with suppress(OutputError, OSError):  # it may be replaced because it is damaged
+                known.append(self._survey(part, unseen)[1])
+                unseen.difference_update(schema_in(known[-1]).names)
+        return {field.name: field.type for one in known for field in schema_in(one)}
+
+    def checked_surveys(self, surveys: Sequence[bytes]) -> list[bytes]:
+        """Return surveys of the files that stay, given those of the new rows.
+
+        New files take the common schema of all surveys, since other tools want one type in all files.
+
+        Raises:
+            OutputError: a column has types that do not mix.
+        """
+        for part, stored in self._surveys.items():
+            _check_types(part, stored, surveys)
+        return list(self._surveys.values())
+
+    def _survey(self, part: str, names: set[str]) -> tuple[Any, bytes]:
+        """Return a part's schema, and the survey of those of the columns in which it has values."""
+        from mapreduce.records.columns.parquet_widening import (
+            columns_with_values,
+            narrowed,
+            schema_in,
+            survey,
+        )
+
+        with _opened(self._table, part) as file:
             stored = survey(file)
-            names = (columns_with_values(stored) & unseen) - _floats_of_gaps(file)
-        _check_stored_folders(part, schema_in(stored), folder_types)
-        if names:
-            found.append(narrowed(stored, names))
-            _check_types(part, found[-1], surveys)
-        unseen -= names
-        if not unseen or (count >= SAMPLED_FOLDERS and unseen.isdisjoint(with_values)):
-            break
-    return found
+            filled = (columns_with_values(stored) & names) - _floats_of_gaps(file)
+        return schema_in(stored), narrowed(stored, filled)
 
 
 def _floats_of_gaps(file: BinaryIO) -> set[str]:

@@ -3,6 +3,7 @@
 1. A task cannot know the types that other tasks will find. So it writes no Parquet yet: `table_spills` sorts
    its rows by folder, for a part in the format of `mapreduce.records.outputs.sections`.
 2. When all tasks are done, `parquet_writer` chooses the schema, and turns each folder's rows into a file.
+   A column keeps the type that its table stores, if all new values fit that exactly.
 
 In such a part, a *frame* holds rows of one folder as an Arrow record batch, without their schema. That is in
 the frame's *layout*, a msgpack list of two items:
@@ -15,7 +16,7 @@ Shell: writes files.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import groupby
 from operator import itemgetter
@@ -26,13 +27,15 @@ import numpy as np
 import pyarrow as pa
 
 from mapreduce.records.columns.arrays import array_of, row_sizes, slices
+from mapreduce.records.columns.exact_casts import are_comparable, fits
+from mapreduce.records.columns.fitting_parts import StoredColumns
 from mapreduce.records.columns.key_index import grouped
-from mapreduce.records.columns.parquet_widening import common_schema, schema_in, survey_table
+from mapreduce.records.columns.parquet_widening import common_schema, retyped, schema_in, survey_table
 from mapreduce.records.columns.parquet_writing import LARGE_ROW_BYTES, write_groups
 from mapreduce.records.columns.schemas import concatenated, conformed, imported
 from mapreduce.records.columns.shuffle import TABLE_BYTES
 from mapreduce.records.outputs import sections
-from mapreduce.records.outputs.file_plans import WriteFile
+from mapreduce.records.outputs.file_plans import RunTrial, WriteFile
 from mapreduce.records.outputs.sections import Spill, layout_id
 from mapreduce.records.outputs.styles import FOLDER_COLUMN
 from mapreduce.records.values.memory_sizes import chunks
@@ -89,25 +92,67 @@ def _rows_by_folder(table: pa.Table, row_bytes: np.ndarray) -> Iterator[tuple[st
 
 
 def parquet_writer(
-    layouts: Sequence[bytes], compress: str, stored: Callable[[Sequence[bytes]], list[bytes]] | None = None
+    layouts: Sequence[bytes], compress: str, stored: StoredColumns | None, run_trial: RunTrial
 ) -> WriteFile | None:
     """Return a function that writes frames as one Parquet file; None if the output has no columns.
 
     Args:
         layouts: The layouts of all frames of the output.
-        stored: For a table that keeps some of its files. Given the surveys of the frames, it returns those of
-            the files, which the schema must suit too.
+        stored: It is None unless the output is a table, of which the job replaces some folders.
+        run_trial: It gives the frames to a function, which tells whether their values fit the stored types.
 
     Raises:
         BadValue: the rows have no common schema, or Parquet cannot store it.
     """
     surveys, large_row_bytes = zip(*map(msgpack.unpackb, layouts), strict=True)
-    stored_surveys = stored(surveys) if stored else []
-    packed_schema, _ = common_schema([*surveys, *stored_surveys])
+    surveys_by_layout = dict(zip(map(layout_id, layouts), surveys, strict=True))
+    wanted: Sequence[bytes] = surveys
+    if stored is not None:
+        kept = _fitting(stored.types_for(surveys), surveys_by_layout, run_trial)
+        wanted = [retyped(one, kept) for one in surveys]
+        wanted = [*wanted, *stored.checked_surveys(wanted)]
+    packed_schema, _ = common_schema(wanted)
     if not pa.ipc.read_schema(pa.py_buffer(packed_schema)).names:
         return None
-    surveys_by_layout = dict(zip(map(layout_id, layouts), surveys, strict=True))
     return partial(_write_file, packed_schema, surveys_by_layout, compress, max(large_row_bytes))
+
+
+def _fitting(
+    stored: Mapping[str, pa.DataType], surveys_by_layout: Mapping[bytes, bytes], run_trial: RunTrial
+) -> dict[str, pa.DataType]:
+    """Return the stored types that differ from those of the new rows, and hold all their values."""
+    schemas = list(map(schema_in, surveys_by_layout.values()))
+    candidates = {}
+    for name, kind in stored.items():
+        own = {schema.field(name).type for schema in schemas if name in schema.names}
+        if own != {kind} and all(are_comparable(one, kind) for one in own):
+            candidates[name] = kind
+    tried = [
+        (name, kind)
+        for name, kind in candidates.items()
+        if any(
+            name in schema.names and schema.field(name).type not in (kind, pa.null()) for schema in schemas
+        )
+    ]
+    packed = pa.schema(tried).serialize().to_pybytes()
+    answers = run_trial(partial(_write_misfits, packed, surveys_by_layout)) if tried else []
+    misfits = {name for answer in answers for name in msgpack.unpackb(answer)}
+    return {name: kind for name, kind in candidates.items() if name not in misfits}
+
+
+def _write_misfits(
+    packed_schema: bytes,
+    surveys_by_layout: Mapping[bytes, bytes],
+    frames: Iterable[tuple[bytes, bytes]],
+    file: BinaryIO,
+) -> None:
+    """Write the names of the columns that have a value which their stored type cannot hold."""
+    stored = pa.ipc.read_schema(pa.py_buffer(packed_schema))
+    misfits: set[str] = set()
+    for table in _as_tables(frames, surveys_by_layout):
+        unknown = set(stored.names).intersection(table.column_names) - misfits
+        misfits.update(name for name in unknown if not fits(table[name], stored.field(name).type))
+    file.write(msgpack.packb(sorted(misfits)))
 
 
 def _write_file(
@@ -119,15 +164,16 @@ def _write_file(
     file: BinaryIO,
 ) -> None:
     schema = pa.ipc.read_schema(pa.py_buffer(packed_schema))
-    write_groups(_as_tables(frames, surveys_by_layout, schema), schema, file, compress, large_row_bytes)
+    tables = (conformed(table, schema).combine_chunks() for table in _as_tables(frames, surveys_by_layout))
+    write_groups(tables, schema, file, compress, large_row_bytes)
 
 
 def _as_tables(
-    frames: Iterable[tuple[bytes, bytes]], surveys_by_layout: Mapping[bytes, bytes], schema: pa.Schema
+    frames: Iterable[tuple[bytes, bytes]], surveys_by_layout: Mapping[bytes, bytes]
 ) -> Iterator[pa.Table]:
-    """Read each frame, a pair (layout's id, rows), with its own schema, and convert it to the output's."""
+    """Read each frame, a pair (layout's id, rows), with its own schema."""
     for layout, frames_of_layout in groupby(frames, itemgetter(0)):
         own_schema = schema_in(surveys_by_layout[layout])
         for encoded in chunks(map(itemgetter(1), frames_of_layout), JOINED_FRAMES):
             batches = [pa.ipc.read_record_batch(pa.py_buffer(rows), own_schema) for rows in encoded]
-            yield conformed(pa.Table.from_batches(batches), schema).combine_chunks()
+            yield pa.Table.from_batches(batches)

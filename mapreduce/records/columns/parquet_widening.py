@@ -8,7 +8,7 @@ Shell: reads and writes files.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from typing import BinaryIO, NamedTuple
 
@@ -38,6 +38,7 @@ __all__ = [
     "columns_with_values",
     "common_schema",
     "narrowed",
+    "retyped",
     "schema_in",
     "survey",
     "survey_table",
@@ -95,6 +96,16 @@ def narrowed(packed_survey: bytes, names: set[str]) -> bytes:
     found = _unpacked(packed_survey)
     schema = pa.schema([field for field in found.schema if field.name in names])
     return _packed(schema, names & set(found.blank), names & set(found.unsigned), names & set(found.large))
+
+
+def retyped(packed_survey: bytes, kinds: Mapping[str, pa.DataType]) -> bytes:
+    """Return the survey that the rows would have if these columns had these types."""
+    if not kinds:
+        return packed_survey
+    found = _unpacked(packed_survey)
+    schema = pa.schema([field.with_type(kinds.get(field.name, field.type)) for field in found.schema])
+    unsigned = {name for name in found.unsigned if name not in kinds}
+    return _packed(schema, set(found.blank), unsigned, set(found.large))
 
 
 def widened_columns(stored: bytes, surveys: Sequence[bytes]) -> list[str]:

@@ -19,10 +19,10 @@ from typing import Any, BinaryIO
 from mapreduce.errors import BadValue, OutputError
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.csv_drafts import CHUNK_ROWS, Draft, common_header, lines_under
-from mapreduce.records.columns.fitting_parts import check_text, stored_surveys
+from mapreduce.records.columns.fitting_parts import StoredColumns, check_text
 from mapreduce.records.columns.typed_folders import StoredFolders, new_folders
 from mapreduce.records.outputs.dividing import DividedOutput
-from mapreduce.records.outputs.file_plans import WriteFile, write_joined
+from mapreduce.records.outputs.file_plans import RunTrial, WriteFile, write_joined
 from mapreduce.records.outputs.folder_tables import Table
 from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.outputs.listed_files import marked_line
@@ -73,7 +73,7 @@ class PartitionedOutput(DividedOutput):
     def _staying_parts(self) -> Iterator[str]:
         return self._stored.parts(skipped=set(self._folders.values()))
 
-    def _writer(self, layouts: list[bytes]) -> WriteFile:
+    def _writer(self, layouts: list[bytes], run_trial: RunTrial) -> WriteFile:
         style = self._style
         if style.format == OBJECTS:
             self._check_text(b"")
@@ -82,14 +82,19 @@ class PartitionedOutput(DividedOutput):
             require_arrow("Parquet output")
             from mapreduce.records.columns.parquet_sections import parquet_writer
 
-            types = {name: kind for name, kind in self._types.items() if kind}
-            stored = partial(stored_surveys, self._table, self._staying_parts, types) if self._table else None
-            if write := parquet_writer(layouts, style.compress, stored):
+            if write := parquet_writer(layouts, style.compress, self._stored_columns(), run_trial):
                 return write
         elif header := common_header(style, layouts):
             self._check_text(header)
             return partial(_write_csv, style, header, {layout_id(own): own for own in layouts})
         raise BadValue(_NO_COLUMNS)
+
+    def _stored_columns(self) -> StoredColumns | None:
+        if self._table is None:
+            return None
+        replaced = self._stored.parts_in(sorted(set(self._folders.values()), reverse=True))
+        types = {name: kind for name, kind in self._types.items() if kind}
+        return StoredColumns(self._table, self._staying_parts, replaced, types)
 
     def _check_text(self, header: bytes) -> None:
         if self._table:

@@ -23,6 +23,7 @@ Shell: lists the table.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator
+from functools import cache
 from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -71,9 +72,18 @@ class StoredFolders:
         for inner in self.below(folder):
             if inner in skipped:
                 continue
-            if part := min(filter(is_part, self._names(inner)), default=""):
-                yield f"{inner}/{part}"
+            yield from self._first_part(inner)
             yield from self.parts(inner, skipped=skipped)
+
+    def parts_in(self, folders: Iterable[str]) -> Iterator[str]:
+        """Yield the path of one part of each of these folders that exists."""
+        siblings = cache(lambda parent: set(self.below(parent)))
+        for folder in folders:
+            if folder in siblings(folder.rpartition("/")[0]):
+                yield from self._first_part(folder)
+
+    def _first_part(self, folder: str) -> list[str]:
+        return [f"{folder}/{part}" for part in sorted(filter(is_part, self._names(folder)))[:1]]
 
     def _names(self, folder: str) -> list[str]:
         if folder not in self._listed:

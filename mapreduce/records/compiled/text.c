@@ -116,10 +116,22 @@ static Outcome put_field(Buffer *buffer, PyObject *value) {
     return is_json ? put_json(buffer, value, 0) : put_atom(buffer, value, put_span);
 }
 
+/* Declines if the bytes from `start` on have a line break, which Python then refuses or writes. */
+static inline Outcome check_one_line(const Buffer *buffer, size_t start) {
+    const unsigned char *text = buffer->data + start;
+    size_t size = buffer->size - start;
+    if (size > 16) return memchr(text, '\n', size) || memchr(text, '\r', size) ? DECLINED : DONE;
+    unsigned char found = 0;
+    for (size_t i = 0; i < size; i++) found |= (text[i] == '\n') | (text[i] == '\r');
+    return found ? DECLINED : DONE;
+}
+
 static Outcome put_text_line(Buffer *buffer, PyObject *key, PyObject *value) {
+    size_t start = buffer->size;
     TRY(put_field(buffer, key));
     TRY(put_byte(buffer, '\t'));
     TRY(put_field(buffer, value));
+    TRY(check_one_line(buffer, start));
     return put_byte(buffer, '\n');
 }
 
@@ -238,9 +250,12 @@ static inline Outcome put_encoded_field(Buffer *buffer, Cursor *in, bool omits_n
 /* `key` and `value` may be one cursor, if the value follows the key. */
 static inline Outcome put_encoded_fields(Buffer *buffer, Cursor *key, Cursor *value, bool omits_none) {
     bool has_key = *key->at != 0xC0;
+    size_t start = buffer->size;
     TRY(put_encoded_field(buffer, key, omits_none));
-    if (!omits_none || (has_key && *value->at != 0xC0)) TRY(put_byte(buffer, '\t'));
-    return put_encoded_field(buffer, value, omits_none);
+    bool has_both = !omits_none || (has_key && *value->at != 0xC0);
+    if (has_both) TRY(put_byte(buffer, '\t'));
+    TRY(put_encoded_field(buffer, value, omits_none));
+    return has_both ? check_one_line(buffer, start) : DONE;
 }
 
 /* A tuple of two is written as key and value, like `as_fields` of datasets/row_loops.py. */

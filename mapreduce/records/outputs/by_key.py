@@ -29,7 +29,7 @@ from xxhash import xxh3_64_hexdigest
 
 from mapreduce.errors import BadValue, OutputError
 from mapreduce.records.outputs.dividing import DividedOutput
-from mapreduce.records.outputs.file_plans import WriteFile, read_range, write_joined
+from mapreduce.records.outputs.file_plans import RunTrial, WriteFile, read_range, write_joined
 from mapreduce.records.outputs.formats import encode_jsonl, encode_text, encoder
 from mapreduce.records.outputs.part_workers import Workers
 from mapreduce.records.outputs.publishing import Destination
@@ -95,7 +95,7 @@ class KeyedOutput(DividedOutput):
                 "omit the option, or use fewer keys"
             )
 
-    def _writer(self, _layouts: list[bytes]) -> WriteFile:
+    def _writer(self, _layouts: list[bytes], _run_trial: RunTrial) -> WriteFile:
         return partial(write_joined, self._style.compress)
 
     def _entry(self, name: str, _number: int, label: bytes) -> tuple[str, bytes]:

@@ -31,7 +31,14 @@ import msgpack
 from xxhash import xxh3_128_digest
 
 from mapreduce.records.inputs.names import is_url
-from mapreduce.records.outputs.file_plans import FilePlan, WriteFile, read_range, stage_batch, write_batch
+from mapreduce.records.outputs.file_plans import (
+    FilePlan,
+    RunTrial,
+    WriteFile,
+    read_range,
+    stage_batch,
+    write_batch,
+)
 from mapreduce.records.outputs.finishing import WaitingParts, staging_work
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.sections import Index
@@ -81,7 +88,7 @@ class DividedOutput(WaitingParts):
     def _take_names(self, names: Collection[str], /) -> None:
         """Learn all names, before any file is written."""
 
-    def _writer(self, layouts: list[bytes], /) -> WriteFile:
+    def _writer(self, layouts: list[bytes], run_trial: RunTrial, /) -> WriteFile:
         """Return what writes each file, given the layouts of all rows."""
         raise NotImplementedError
 
@@ -106,8 +113,12 @@ class DividedOutput(WaitingParts):
         if not plan.sizes:
             return []
         self._take_names(plan.labels)
-        write = self._writer(list(plan.layouts))
-        paths = [path for batch in plan.batches(sources) for path in write_batch(write, batch, self._scratch)]
+        batches = plan.batches(sources)
+
+        def written(write: WriteFile) -> list[str]:
+            return [path for batch in batches for path in write_batch(write, batch, self._scratch)]
+
+        paths = written(self._writer(list(plan.layouts), lambda trial: list(map(_taken, written(trial)))))
         for source in sources:
             os.unlink(source)
         return paths
@@ -121,10 +132,16 @@ class DividedOutput(WaitingParts):
         if not plan.sizes:
             return []
         self._take_names(plan.labels)
-        write = self._writer(list(plan.layouts))
         orders = self._stage_orders(plan, staged, staging)
-        results = self._each_staged(partial(stage_batch, write), orders, staging)
-        files = (StagedPart(*fields) for packed in results for fields in msgpack.unpackb(packed))
+
+        def written(write: WriteFile) -> list[StagedPart]:
+            results = self._each_staged(partial(stage_batch, write), orders, staging)
+            return [StagedPart(*fields) for packed in results for fields in msgpack.unpackb(packed)]
+
+        def run_trial(trial: WriteFile) -> list[bytes]:
+            return _contents_of(written(trial), staging, self._scratch)
+
+        files = written(self._writer(list(plan.layouts), run_trial))
         paths = []
         for number, file in enumerate(files, max(self._committed) + 1):
             self._place.adopt(number, 1, file)
@@ -155,6 +172,20 @@ class DividedOutput(WaitingParts):
                 size_bytes = sum(one.end - one.start for one in batch.ranges)
                 orders.append(StagedPart(name, size_bytes, digest=xxh3_128_digest(packed)))
         return orders
+
+
+def _taken(path: str) -> bytes:
+    """Return a small file's content, and remove it."""
+    with open(path, "rb") as file:
+        os.unlink(path)
+        return file.read()
+
+
+def _contents_of(files: list[StagedPart], staging: Staging, scratch: str) -> list[bytes]:
+    """Read small staged files; of equal ones only one."""
+    distinct = {file.digest: file for file in files}.values()
+    with staging_work(staging, scratch) as (storage, _, _):
+        return [storage.read_range(f"{staging.folder}/{file.name}", 0, file.size_bytes) for file in distinct]
 
 
 def _indexes_of(parts: list[StagedPart], staging: Staging, scratch: str) -> list[bytes]:

@@ -27,7 +27,16 @@ from mapreduce.records.outputs.part_writing import write_encoded, writing
 from mapreduce.records.outputs.sections import Frame, Index, frames_in
 from mapreduce.records.outputs.staging import StagedPart, Staging, file_digest
 
-__all__ = ["Batch", "FilePlan", "WriteFile", "read_range", "stage_batch", "write_batch", "write_joined"]
+__all__ = [
+    "Batch",
+    "FilePlan",
+    "RunTrial",
+    "WriteFile",
+    "read_range",
+    "stage_batch",
+    "write_batch",
+    "write_joined",
+]
 
 BATCH_BYTES = 64 << 20
 # Writing and uploading one more file takes about as long as so many more bytes.
@@ -40,6 +49,8 @@ Start = tuple[str, int]
 """The name and the part of a file's first section."""
 WriteFile = Callable[[Iterable[tuple[bytes, bytes]], BinaryIO], None]
 """Writes frames, given as (id of the layout, rows), as one file of the output."""
+RunTrial = Callable[[WriteFile], list[bytes]]
+"""Has each file written by a function that only looks at its rows, and returns the few bytes of each."""
 
 
 class Range(NamedTuple):

@@ -7,7 +7,8 @@
 
 How types are written that JSON does not know, stands in `mapreduce.records.values.json_text`; msgpack has
 them in the same forms, but NaN as it is, bytes as bytes, and Decimals as strings.  Nothing is escaped in
-`text`: a tab or a newline in a string is there in the line; `jsonl` keeps it apart.
+`text`: a tab or a newline in a string is there in the line; `jsonl` keeps it apart.  But a line break in a
+pair with a key and a value would make two pairs for whoever reads the parts, so see `for_readers`.
 
 *Lone surrogates.*  Python strings may hold code points that UTF-8 cannot say.  Those of `surrogateescape`
 (U+DC80 to U+DCFF) stand for bytes that were read, and `text` writes these very bytes.  Other lone
@@ -24,6 +25,8 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import cache, partial
 from itertools import chain
 from operator import itemgetter
@@ -50,8 +53,20 @@ UNPACKING: Final = {"strict_map_key": False, "unicode_errors": "surrogatepass"}
 CHUNK_PAIRS = 512
 CHUNK_BYTES = 64 << 10
 
+_LINE_BREAK = re.compile(rb"[\r\n]")
 _SURROGATES = re.compile("[\ud800-\udfff]")
 _UNESCAPED_SURROGATES = re.compile("([\ud800-\udc7f\udd00-\udfff]+)")
+_is_for_readers = ContextVar("is_for_readers", default=False)
+
+
+@contextmanager
+def for_readers(is_so: bool = True) -> Iterator[None]:
+    """Within the block, `text` and `lines` go into parts, and refuse a pair that would take several lines."""
+    token = _is_for_readers.set(is_so)
+    try:
+        yield
+    finally:
+        _is_for_readers.reset(token)
 
 
 def encoded(out_format: str, pairs: Iterable[Pair]) -> Iterator[bytes]:
@@ -87,7 +102,9 @@ def encoder(out_format: str) -> Callable[[list[Pair]], bytes]:
             return data
         if data := cells.lines_of_bytes(pairs):
             return data
-        return _encode_cells(cells.lines_of, pairs) if cells.has_none(pairs) else encode_text(pairs)
+        if cells.has_none(pairs):
+            return _checked_lines(_encode_cells(cells.lines_of, pairs), pairs)
+        return encode_text(pairs)
 
     if out_format not in ("lines", "csv"):
         raise ValueError(f"no output format {out_format!r}")
@@ -120,7 +137,26 @@ def format_by_content(beginning: bytes) -> str:
 def encode_text(pairs: list[Pair]) -> bytes:
     """Encode pairs as lines  key<TAB>value."""
     if compiled.core and (data := compiled.core.encode_text(pairs)):
-        return data
+        return data  # it declines line breaks
+    return _checked_lines(_encode_text(pairs), pairs)
+
+
+def _checked_lines(data: bytes, pairs: list[Pair]) -> bytes:
+    if _is_for_readers.get() and (data.count(b"\n") != len(pairs) or b"\r" in data):
+        for key, value in pairs:
+            if (
+                key is not None
+                and value is not None
+                and _LINE_BREAK.search(_encode_text([(key, value)])[:-1])
+            ):
+                raise BadValue(
+                    f"the pair of the key {short_repr(key)} has a line break, so its line of text would be "
+                    "read as two; write it with --out-format jsonl or out_format='jsonl', or remove the break"
+                )
+    return data
+
+
+def _encode_text(pairs: list[Pair]) -> bytes:
     try:
         return _utf8("\n".join(map("\t".join, pairs)) + "\n")
     except TypeError:  # not all are strings

@@ -12,7 +12,7 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
@@ -112,7 +112,7 @@ class Attempt(AttemptDivision):
             BaseException: whatever user code raises; `position` then says where.
         """
         try:
-            with self._pickling(), self._marking(), context._at_end:
+            with self._pickling(), self._marking(), self._writing_text(), context._at_end:
                 return self._run(fragment)
         except FailedAtKey as failed:
             self._batch = None
@@ -126,6 +126,13 @@ class Attempt(AttemptDivision):
     def _pickling(self) -> AbstractContextManager[None]:
         step = self._planned_step
         return pickling(opened if step.pickles else None, sentinel_reduction if step.exact_rows else None)
+
+    def _writing_text(self) -> AbstractContextManager[None]:
+        if self._setup.out_format is None:
+            return nullcontext()
+        from mapreduce.records.outputs.formats import for_readers
+
+        return for_readers(not self._setup.is_printed)
 
     def _marking(self) -> AbstractContextManager[None]:
         step = self._planned_step

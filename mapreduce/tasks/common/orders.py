@@ -50,6 +50,7 @@ class StepSetup:
         work_dir: The outputs and spills of attempts go into this directory.
         out_format: It names the format of an output's parts, such as "text" or "jsonl". With None, the parts
             are runs for the next step.
+        is_printed: The parts go to a stream, and not into a folder.
         staging: It is None unless the step's parts go to a URL.
         split_bytes: The next step's splits should have this size.
         memory_bytes: A task may use this much, and decides by it when to spill.
@@ -83,6 +84,7 @@ class StepSetup:
     out_format: str | None
     split_bytes: int
     memory_bytes: int
+    is_printed: bool = False
     staging: TaskStaging | None = None
     asks_for_locks: bool = False
     head_bytes: int = 0
