@@ -158,7 +158,7 @@ def _check_folders(
         if not is_parquet and not _adds_folder_columns(step):
             warn(
                 f"folder names such as {folders} give a mapper no column; it finds them in task.input_path, "
-                "and read_csv and read_json add them with folder_columns=True"
+                "and read_csv and read_json add them"
             )
             continue
         is_read = not reader.columns or column in reader.columns

@@ -1,6 +1,6 @@
 """Refuses a job that would replace folders such as `day=1/` with rows that lack their column.
 
-`partition_by` stores that column only in the folders' names, and readers of text add it only on request. If
+`partition_by` stores that column only in the folders' names, and a mapper does not get it. If
 such rows replace their own input, nothing can bring the column back. A job may go on if it gets the column,
 chooses its columns, or reads its files' paths.
 
@@ -68,8 +68,8 @@ def check_no_column_is_lost(files: Iterable[InputSource], output: str, kept: Col
         if columns and (lost := _missing_in(file, columns)):
             raise OutputError(
                 f"{shown(output)}: replacing it would lose the column {min(lost)!r}, which is only in its "
-                "folders' names; use read_csv or read_json with folder_columns=True, take the column from "
-                "task.input_path, or choose another output"
+                "folders' names; use read_csv or read_json without folder_columns=False, take the column "
+                "from task.input_path, or choose another output"
             )
 
 

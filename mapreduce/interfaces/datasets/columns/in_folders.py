@@ -1,7 +1,8 @@
 """Gives the rows of CSV and JSON files the columns that their folders name, as in `sales/year=2026/`.
 
-A program may compare or write whole rows, so these columns come only if it asks for one: in the reader's
-options, or by naming it in a verb. They are added by the first function of the step that reads the files.
+They are added by the first function of the step that reads the files. With `folder_columns=False` they come
+only if the program asks for one: in the reader's options, or by naming it in a verb.
+
 Shell: reads the running task's file name.
 """
 

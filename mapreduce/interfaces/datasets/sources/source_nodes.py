@@ -14,6 +14,7 @@ from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.columns.of_sources import columns_of_items, columns_of_reader
 from mapreduce.interfaces.datasets.logical.nodes import Read
+from mapreduce.interfaces.datasets.logical.row_changes import RowChange
 from mapreduce.job_checks import check_step
 from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.planned import PlannedStep
@@ -53,7 +54,14 @@ def files_node(inputs: Any, reader: Any, split_bytes: int | None, whole_files: b
         reader=reader or Text(),
         has_csv_rows=hasattr(reader, "header"),
         find_columns=find_columns,
+        row_changes=(partial(_changes_by_names, reader, paths),) if reader else (),
     )
+
+
+def _changes_by_names(reader: Any, paths: tuple[str, ...]) -> Iterable[RowChange]:
+    from mapreduce.interfaces.datasets.sources.named_changes import changes_by_names  # only caches ask
+
+    return changes_by_names(reader, paths)
 
 
 def format_ending(path: str) -> str:
@@ -65,7 +73,7 @@ def format_ending(path: str) -> str:
 
 
 def _is_local_parquet(path: str) -> bool:
-    """The name alone does not tell: `write("x.parquet")` writes lines of text."""
+    """The name alone does not tell: a folder of any format may be called so."""
     if not path.rstrip("/").endswith(".parquet") or is_url(path):
         return False
     try:

@@ -20,6 +20,7 @@ from mapreduce.interfaces.datasets.columns.in_folders import FolderColumns
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Read
+from mapreduce.interfaces.datasets.logical.row_changes import RowChange
 from mapreduce.interfaces.datasets.sources.json_sampling import has_lines, is_output_on_ring, sampled_json
 from mapreduce.interfaces.datasets.sources.sample_positions import needs_peers
 from mapreduce.interfaces.datasets.sources.sampling import folder_examples, readable_files, settled_csv
@@ -49,7 +50,7 @@ def read_csv(
     types: Mapping[str, type] | None = None,
     split_bytes: int | None = None,
     whole_files: bool | None = None,
-    folder_columns: bool = True,
+    folder_columns: bool | None = None,
     **options: Any,
 ) -> Dataset[Row]:
     """Return a dataset of the rows of CSV files, as dicts.
@@ -101,9 +102,10 @@ def read_csv(
     if settled.folders:
         recorded = types_recorded_in(session, paths)
         node.folder_types = {name: kind for name, kind in recorded.items() if name in settled.folders}
-    node = _in_folders(
-        node, settled.folders, always=bool(settled.folders) and (folder_columns or is_declared)
-    )
+    if settled.folders and folder_columns is None and not is_declared:
+        _give_unasked(node, tuple(settled.folders))
+    is_wanted = folder_columns is not False or is_declared
+    node = _in_folders(node, settled.folders, always=bool(settled.folders) and is_wanted)
     return Dataset(with_guesses(node, settled.guessed))
 
 
@@ -113,7 +115,7 @@ def read_json(
     lines: bool | None = None,
     split_bytes: int | None = None,
     whole_files: bool | None = None,
-    folder_columns: bool = True,
+    folder_columns: bool | None = None,
     **options: Any,
 ) -> Dataset[Row]:
     """Return each line of JSON Lines, or each element of a JSON array. Values keep their JSON types.
@@ -159,14 +161,26 @@ def read_json(
     node.find_columns = lambda: _json_columns(reader, sample().columns)
     node.find_dates = lambda: sample().dates_in_text(reader)
     node.find_date_gaps = lambda: sample().gaps_among_dates(reader)
-    unopened = file_sizes(session, on_peers) if folder_columns else {}
+    unopened = file_sizes(session, on_peers) if folder_columns is not False else {}
     names = [*(file.name for file in files), *unopened]
     folders = folder_examples(names)
     declared = folders.keys() & {*(reader.columns or ()), *(reader.types or ())}
     is_declared = bool(declared) and not declared <= (sample().columns or Columns({})).types.keys()
     node.folder_types = agreed_types(names)
-    may_have_folders = bool(folders or (on_peers and not unopened))
-    return Dataset(_in_folders(node, folders, always=may_have_folders and (folder_columns or is_declared)))
+    if folders and folder_columns is None and not is_declared:
+        _give_unasked(node, tuple(folders))
+    is_wanted = folder_columns is not False or is_declared
+    may_have_folders = bool(folders or (on_peers and not unopened))  # only a job lists `peers:`
+    return Dataset(_in_folders(node, folders, always=may_have_folders and is_wanted))
+
+
+def _give_unasked(node: Read, names: tuple[str, ...]) -> None:
+    """Prepare a node for folder columns that the user has not asked for, and that 0.14 left out."""
+    # Recorded ones come innermost first to those who ask, and the keys of their caches have that order.
+    node.folder_types = {name: node.folder_types[name] for name in names if name in node.folder_types}
+    if getattr(node.reader, "columns", None) is None:
+        what = f"rows get the columns of their folders, such as {names[0]!r}"
+        node.row_changes += (lambda: [RowChange(what, "folder_columns=False", names)],)
 
 
 @contextmanager
