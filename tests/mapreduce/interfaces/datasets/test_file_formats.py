@@ -176,14 +176,13 @@ def test_an_ending_chooses_the_compression() -> None:
     assert gzip.decompress(Path("out.csv.gz/part-00000.gz").read_bytes()) == b"n\n1\n"
 
 
-def test_formulas_are_escaped_with_a_warning_or_not_at_all(said: Any) -> None:
+def test_formulas_come_back_whether_or_not_they_are_escaped() -> None:
     notes = rr.read_csv(saved("note\n@shop\n"))
     for dataset in (notes, notes.map(dict), notes.aggregate({"n": "count"}, by="note")):
-        warning_lines.forget_warnings()
-        for escapes, expected in ((False, "@shop"), (True, "'@shop")):
+        for escapes in False, True:
             dataset.write_csv("out", escape_formulas=escapes, overwrite=True)
-            assert ("escape_formulas=False" in said()) == escapes
-            assert [row["note"] for row in rr.read_csv("out")] == [expected]
+            assert any(line.startswith("'@shop") for line in rr.read("out")) == escapes
+            assert [row["note"] for row in rr.read_csv("out")] == ["@shop"]
 
 
 @pytest.mark.parametrize("text", ['a\n""\n1.5\n""\n', 'a\nx\n""\n', 'a\n""\n', "a,b,c\n,,\n1.5,x,\n,,\n"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
@@ -40,9 +41,15 @@ def night(*days: Any, **options: Any) -> None:
     write(*days, replace_partitions=True, **options)
 
 
+def forget_types() -> None:
+    """Make the table one of 0.14."""
+    for part in list(Path("table").rglob("*.by-*")):
+        part.rename(part.with_name("part-00000.parquet"))
+    Path("table/_SUCCESS").write_text(re.sub(r"\.by-\w+", "", Path("table/_SUCCESS").read_text()))
+
+
 def days_in(form: str = "parquet", path: str = "table") -> list[Any]:
-    options = {} if form == "parquet" else {"folder_columns": True}
-    return [row["day"] for row in getattr(rr, f"read_{form}")(path, **options).collect()]
+    return [row["day"] for row in getattr(rr, f"read_{form}")(path).collect()]
 
 
 def assert_refused(message: str, *days: Any, **options: Any) -> None:
@@ -76,7 +83,7 @@ def test_a_glob_a_condition_and_a_job_see_the_type_and_a_readers_own_wins() -> N
 @pytest.mark.parametrize("form", ["csv", "json"])
 def test_a_record_adds_no_column_to_rows_that_did_not_ask_for_it(form: str) -> None:
     write(FIRST, form=form, folder_types={"day": str})
-    rows = getattr(rr, f"read_{form}")("table")
+    rows = getattr(rr, f"read_{form}")("table", folder_columns=False)
     assert rows.union(rows.select("day")).collect() == [{"n": 1}, {"day": FIRST}]
 
 
@@ -106,9 +113,11 @@ def test_a_type_that_cannot_be_recorded_warns(value: Any, said: Said) -> None:
     assert "in folder_types=" in said()
 
 
-def test_without_a_record_the_guess_stays_and_the_write_warns_once(said: Said) -> None:
+def test_a_table_records_its_types_unasked_and_one_without_a_record_is_guessed(said: Said) -> None:
     write(FIRST, SECOND)
-    assert said().count("written as str, but will be read as date") == 1
+    assert days_in() == [FIRST, SECOND]
+    assert not said()
+    forget_types()
     assert days_in() == [date(2026, 3, 1), date(2026, 3, 2)]
 
 
@@ -159,29 +168,31 @@ def test_the_first_night_with_a_value_sets_the_type(form: str, said: Said) -> No
     assert "4" in days_in(form)
 
 
-def test_nights_keep_the_guess_of_an_older_table_until_a_type_is_declared(said: Said) -> None:
-    write(date(2026, 3, 1))
-    night(SECOND)
-    assert "will be read as date" in said()
+def test_an_older_table_gets_a_record_once_the_guess_would_be_wrong(said: Said) -> None:
+    write(FIRST)
+    forget_types()
+    night(date(2026, 3, 2))
     assert days_in() == [date(2026, 3, 1), date(2026, 3, 2)]
-    assert_refused("different types", "unknown")
-    assert_refused("no valid int", 3, folder_types={"day": int})
-    night(SECOND, folder_types={"day": str})
+    assert_refused("no valid int", 3)
+    night(SECOND)
     night("unknown")
     assert days_in() == [FIRST, SECOND, "unknown"]
+    assert not said()
 
 
 def test_a_night_does_not_spell_a_value_in_a_second_way() -> None:
     write("01")
+    forget_types()
     assert_refused("has that value in day=01", 1)
+    assert_refused("has that value in day=01", "1")
     night("01")
-    assert days_in() == [1]
+    assert days_in() == ["01"]
 
 
 def test_a_night_fits_files_that_store_their_folders_column() -> None:
     rr.items([{"day": FIRST, "n": 1}]).write_parquet(f"table/day={FIRST}")
-    assert_refused("write with folder_types={'day': str}", SECOND)
-    night(SECOND, folder_types={"day": str})
+    assert_refused("write with folder_types={'day': str}", date(2026, 3, 2))
+    night(SECOND)
     assert days_in() == [FIRST, SECOND]
 
 
@@ -230,4 +241,6 @@ def test_a_night_with_another_delimiter_is_refused() -> None:
 def test_new_folders_do_not_replace_a_column_that_was_not_read() -> None:
     night(1, form="json")
     with pytest.raises(JobError, match="would lose the column 'day'"):
-        rr.read_json("table").map(dict).write_json("table", partition_by="n", overwrite=True)
+        rr.read_json("table", folder_columns=False).map(dict).write_json(
+            "table", partition_by="n", overwrite=True
+        )

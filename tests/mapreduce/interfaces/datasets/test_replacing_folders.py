@@ -25,11 +25,11 @@ def test_a_job_in_place_drops_no_column_that_only_folders_have(out: str, form: s
     read = getattr(rr, f"read_{form}")
     rows = [{"day": 1, "n": 2, "x": 3}]
     before = write(rr.items(rows), form, out)
-    with pytest.raises(OutputError, match=r"'day'.*folder_columns=True"):
-        write(read(out).distinct(), form, out, partition_by=columns)
+    with pytest.raises(OutputError, match=r"'day'.*folder_columns=False"):
+        write(read(out, folder_columns=False).distinct(), form, out, partition_by=columns)
     assert before.items() <= files_at(out).items()
-    write(read(out, folder_columns=True), form, out, partition_by=columns)
-    assert read(out, folder_columns=True).collect() == rows
+    write(read(out), form, out, partition_by=columns)
+    assert read(out).collect() == rows
 
 
 def test_folders_that_stay_and_columns_left_out_on_purpose_stop_no_job(out: str) -> None:
@@ -103,7 +103,7 @@ def test_no_reader_drops_a_folder_column_in_place(out: str, form: str) -> None:
     for rewrite in (
         lambda: rr.read(out).write(out, overwrite=True),
         lambda: rr.read(out).map(lambda line: ("a", line)).limit(1).write_files(out, overwrite=True),
-        lambda: getattr(rr, f"read_{form}")(out).write_json(out, overwrite=True),
+        lambda: getattr(rr, f"read_{form}")(out, folder_columns=False).write_json(out, overwrite=True),
         lambda: rr.Job(mapper=only_record).run(f"{out}/*/part-*", **to),
         lambda: rr.Job(mapper=only_record, reader=reader).run(out, **to),
         lambda: rr.Job(steps={"own": rr.Step(mapper=only_record, inputs=out)}).run([], **to),

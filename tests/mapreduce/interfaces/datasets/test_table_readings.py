@@ -128,7 +128,7 @@ def test_a_stored_csv_cell_gains_no_second_apostrophe(options: dict[str, Any], i
     stored = rr.read_csv("out", folder_columns=True)
     (stored.map_tables(lambda table: table) if in_columns else stored.map(dict)).write_csv("out", **options)
     assert rr.read_csv("out", folder_columns=True).collect() == before
-    assert before[0]["'+1s"] == "'@shop"
+    assert [row["+1s"] for row in before] == texts
 
 
 def test_kept_rows_that_replace_their_csv_input_have_the_parts_of_a_copy() -> None:

@@ -56,13 +56,18 @@ def test_dataclasses_and_narrow_vectors_become_columns() -> None:
     assert pq.read_table("out").schema.field("vector").type.value_type == "float"
 
 
-def test_what_will_not_read_back_is_warned_of(capsys: pytest.CaptureFixture[str]) -> None:
-    rr.items([{"a": "it's", "b": -1}]).write("plain", out_format="csv")
-    assert not capsys.readouterr().err
-    rr.items([{"a": "@ann"}]).write("marked", out_format="csv")
-    assert "apostrophe" in capsys.readouterr().err
-    rr.items([1]).write("x.parquet")
-    assert "out_format='parquet'" in capsys.readouterr().err
+@pytest.mark.parametrize(
+    ("name", "out_format", "remedy"),
+    [("x.parquet", "lines", "'parquet'"), ("x.csv/", "lines", "'csv-header'"), ("x.gz", "jsonl", "'gzip'")],
+)
+def test_a_name_that_promises_another_form_is_refused(name: str, out_format: str, remedy: str) -> None:
+    with pytest.raises(rr.UsageError, match=remedy):
+        rr.items([1]).write(name, out_format=out_format)
+
+
+def test_names_for_the_header_are_refused() -> None:
+    with pytest.raises(rr.JobDefinitionError, match="True or False"):
+        rr.items([{"a": 1}]).write_csv("out", header=["b"])  # type: ignore[arg-type]
 
 
 def test_each_key_gets_a_file() -> None:
