@@ -11,7 +11,7 @@ Shell: writes files.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain, repeat
 from typing import Any, BinaryIO
@@ -21,6 +21,7 @@ from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.csv_drafts import CHUNK_ROWS, Draft, common_header, lines_under
 from mapreduce.records.columns.fitting_parts import StoredColumns, check_text
 from mapreduce.records.columns.typed_folders import StoredFolders, new_folders
+from mapreduce.records.outputs.cells import may_have_escapes
 from mapreduce.records.outputs.dividing import DividedOutput
 from mapreduce.records.outputs.file_plans import RunTrial, WriteFile, write_joined
 from mapreduce.records.outputs.folder_tables import Table
@@ -28,7 +29,7 @@ from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.outputs.listed_files import marked_line
 from mapreduce.records.outputs.part_writing import write_encoded
 from mapreduce.records.outputs.publishing import part_name
-from mapreduce.records.outputs.sections import layout_id, spills_of, write_sections
+from mapreduce.records.outputs.sections import Spill, layout_id, spills_of, write_sections
 from mapreduce.records.outputs.styles import ESCAPED, FOLDER_COLUMN, OBJECTS, PARQUET, Style
 from mapreduce.records.readers.folders import type_record
 from mapreduce.records.values.memory_sizes import chunks
@@ -38,13 +39,18 @@ __all__ = ["MAX_FOLDERS", "PartitionedOutput", "write_folder_pairs", "write_fold
 MAX_FOLDERS = 100_000
 _NO_COLUMNS = "partition_by names all columns, so the files would have none; leave one out, or add one"
 
-_Chunk = tuple[bytes, Iterable[tuple[str, bytes]]]
+# A layout of CSV is a header, with this behind it once its task has escaped a formula. No header ends so.
+_ESCAPES = b"\n"
+
+_Chunk = tuple[bytes, Sequence[str], list[bytes]]
+"""A header, and the folder and line of each row."""
 
 
 class PartitionedOutput(DividedOutput):
     """Publishes the parts that `write_folder_pairs` and `write_folder_tables` have written."""
 
     file_bytes = 256 << 20
+    _has_escapes = False
 
     def check(self) -> None:
         if self._style.format == PARQUET:
@@ -65,7 +71,7 @@ class PartitionedOutput(DividedOutput):
         folder = self._folders[name]
         number = self._part_counts[folder]  # several names may share a folder
         self._part_counts[folder] += 1
-        records = type_record(self._types.values()) + ESCAPED * bool(self._style.delimiter_if_escaping)
+        records = type_record(self._types.values()) + ESCAPED * self._has_escapes
         path = f"{folder}/{part_name(number)}{records}{self._style.ending}"
         return path, marked_line(path)
 
@@ -84,9 +90,12 @@ class PartitionedOutput(DividedOutput):
 
             if write := parquet_writer(layouts, style.compress, self._stored_columns(), run_trial):
                 return write
-        elif header := common_header(style, layouts):
-            self._check_text(header)
-            return partial(_write_csv, style, header, {layout_id(own): own for own in layouts})
+        else:
+            headers = {layout_id(one): one.removesuffix(_ESCAPES) for one in layouts}
+            self._has_escapes = any(one.endswith(_ESCAPES) for one in layouts)
+            if header := common_header(style, headers.values()):
+                self._check_text(header)
+                return partial(_write_csv, style, header, headers)
         raise BadValue(_NO_COLUMNS)
 
     def _stored_columns(self) -> StoredColumns | None:
@@ -111,11 +120,11 @@ def write_folder_pairs(style: Style, pairs: Iterable[tuple[str, Any]], file: Bin
         seen.update(folders)
         _check_count(len(seen))
         if draft is None:
-            return b"", zip(folders, _lines_in(encoded("lines", zip(repeat(None), rows))), strict=True)
+            return b"", folders, _lines_in(encoded("lines", zip(repeat(None), rows)))
         header, lines = draft.lines_of_rows(rows)
-        return header, zip(folders, lines, strict=True)
+        return header, folders, lines
 
-    return write_sections(spills_of(map(encode, chunks(pairs, CHUNK_ROWS))), file, {})
+    return write_sections(_spills(style, map(encode, chunks(pairs, CHUNK_ROWS))), file, {})
 
 
 def write_folder_tables(style: Style, tables: Iterable[Any], file: BinaryIO) -> None:
@@ -123,8 +132,26 @@ def write_folder_tables(style: Style, tables: Iterable[Any], file: BinaryIO) -> 
     from mapreduce.records.columns.parquet_sections import table_spills
 
     tables = _counted(tables)
-    spills = table_spills(tables) if style.format == PARQUET else spills_of(_encoded_tables(style, tables))
+    spills = (
+        table_spills(tables) if style.format == PARQUET else _spills(style, _encoded_tables(style, tables))
+    )
     write_sections(spills, file, {})
+
+
+def _spills(style: Style, encoded_chunks: Iterable[_Chunk]) -> Iterator[Spill]:
+    def with_layouts() -> Iterator[tuple[bytes, Iterable[tuple[str, bytes]]]]:
+        delimiter = style.delimiter_if_escaping
+        mark = b""
+        for header, folders, lines in encoded_chunks:
+            if (
+                delimiter
+                and not mark
+                and may_have_escapes(b"".join([b"\n", header, b"\n", *lines]), delimiter)
+            ):
+                mark = _ESCAPES
+            yield header + mark, zip(folders, lines, strict=True)
+
+    return spills_of(with_layouts())
 
 
 def _counted(tables: Iterable[Any]) -> Iterator[Any]:
@@ -149,7 +176,7 @@ def _encoded_tables(style: Style, tables: Iterable[Any]) -> Iterator[_Chunk]:
             lines = _lines_in(encoded_table(OBJECTS, rest, ()))
         else:
             lines = [b"{}\n"] * len(table)
-        yield header, zip(table[FOLDER_COLUMN].to_pylist(), lines, strict=True)
+        yield header, table[FOLDER_COLUMN].to_pylist(), lines
 
 
 def _lines_in(pieces: Iterable[bytes]) -> list[bytes]:

@@ -5,7 +5,8 @@ Only the names of a part's sections reach the publisher, who must know the types
 
     year=2026/zip=01/int-str!
 
-The mark `!` says that the user has declared the type.
+The mark `!` says that the user has declared the type. A stored result of an earlier release may lack that
+level, and its table then records no types.
 
 Shell: takes the words for types from `readers.folders`.
 """
@@ -34,11 +35,12 @@ def section_word(kind: type | None, *, is_declared: bool) -> str:
 
 
 def folder_of(section: str) -> str:
-    """Return the name of a section without its types."""
-    return section.rpartition("/")[0]
+    """Return the name of a section without its types, if it has any."""
+    folder, _, last = section.rpartition("/")
+    return section if "=" in last else folder
 
 
 def value_types(section: str) -> tuple[ValueType, ...]:
-    """Return the types in the name of a section, from the outermost folder."""
+    """Return the types in the name of a section that has them, from the outermost folder."""
     words = section.rpartition("/")[2].split("-")
     return tuple(ValueType(TYPE_OF_WORD.get(one.removesuffix(_DECLARED)), _DECLARED in one) for one in words)

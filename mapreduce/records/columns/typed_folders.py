@@ -111,6 +111,8 @@ def new_folders(sections: Collection[str], stored: StoredFolders) -> NewFolders:
         BadValue: the new values of a column have several types.
         OutputError: they do not fit the table's folders.
     """
+    if any(folder_of(section) == section for section in sections):
+        return NewFolders({}, {section: section for section in sections})
     paths = {section: folder_of(section).split("/") for section in sorted(sections)}
     reported = set(map(value_types, sections))
     types = {}

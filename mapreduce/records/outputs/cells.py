@@ -89,6 +89,14 @@ def csv_lines(
     return [delimiter.join([cell(value) for value in row]) for row in rows]
 
 
+def may_have_escapes(data: bytes, delimiter: str) -> bool:
+    """Whether CSV has an escaped formula behind its first byte, or what looks like one within a cell."""
+    if b"'" not in data:
+        return False
+    before = re.escape(delimiter.encode(errors="surrogateescape")[-1:])
+    return re.search(rb"""'(?<=[%b"\n]')['=+\-@\t\r\n]""" % before, data) is not None
+
+
 def _is_formula(text: str) -> bool:
     return bool(_FORMULA.match(text)) and not _NUMBER.fullmatch(text)
 

@@ -1,6 +1,6 @@
 """The digest by which a publisher tells whether parts have equal columns and types, without reading them.
 
-Its last bit tells whether a part of CSV has an escaped formula, which the part's name must record.
+It ends in a mark if a part of CSV has an escaped formula, which the part's name must record.
 
 Shell: reads parts.
 """
@@ -8,7 +8,6 @@ Shell: reads parts.
 from __future__ import annotations
 
 import os
-import re
 from typing import BinaryIO
 
 from xxhash import xxh3_128_digest
@@ -22,6 +21,7 @@ PLACEHOLDER_FIELD = b"#ringreduce.none"
 UNFINISHED = PLACEHOLDER_FIELD
 """In place of a digest: the part must be rewritten, even if all others are like it."""
 _SCHEMA_KEY = b"ARROW:schema"
+_ESCAPES = b"'esc"
 SEARCHED_BYTES = 256 << 10
 
 
@@ -48,33 +48,31 @@ def layout_in(file: BinaryIO, style: Style) -> bytes:
     if layout is None:
         return UNFINISHED
     digest = xxh3_128_digest(layout)
-    return digest[:-1] + bytes([digest[-1] & ~1 | _finds_escapes(file, style)])
+    return columns_in(digest) + _ESCAPES if _finds_escapes(file, style) else digest
 
 
 def has_escapes(layout: bytes) -> bool:
     """Whether a finished part with this layout may have an escaped formula."""
-    return bool(layout and layout[-1] & 1)
+    return layout.endswith(_ESCAPES)
 
 
 def columns_in(layout: bytes) -> bytes:
     """Return what is equal in the layouts of parts that have equal columns and types."""
-    return layout if layout == UNFINISHED else layout[:-1]
+    return layout if layout == UNFINISHED else layout[: -len(_ESCAPES)]
 
 
 def _finds_escapes(file: BinaryIO, style: Style) -> bool:
-    """It may also find what only looks like one, within a cell. Readers leave that as it is."""
     if not (delimiter := style.delimiter_if_escaping):
         return False
-    before = re.escape(delimiter.encode(errors="surrogateescape")[-1:])
-    escape = re.compile(rb"""'(?<=[%b"\n]')['=+\-@\t\r\n]""" % before)
+    from mapreduce.records.inputs.compression import decompressed
+    from mapreduce.records.outputs.cells import may_have_escapes
+
     file.seek(0)
     if style.compress:
-        from mapreduce.records.inputs.compression import decompressed
-
         file = decompressed(file, style.compress, "a part of the output")
     end = b"\n"
     while block := file.read(SEARCHED_BYTES):
-        if escape.search(end + block[:2]) or (b"'" in block and escape.search(block)):
+        if may_have_escapes(end + block[:2], delimiter) or may_have_escapes(block, delimiter):
             return True
         end = (end + block[-2:])[-2:]
     return False

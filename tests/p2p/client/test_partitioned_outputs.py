@@ -71,11 +71,11 @@ def test_folders_on_the_ring_are_replaced_added_and_removed(ring: LocalSwarm) ->
         rr.items([{"n": 7}]).write_json("ring:t/day=2", overwrite=True)
         rr.items([{"n": 8}]).write_json("ring:t/day=5")
         ring.rm("t/day=3/")
-        ring.rm("t/day=4/part-00000")
-        rows = rr.read_json("ring:t/", folder_columns=True)
+        ring.rm("t/day=4/part-00000.by-int")
+        rows = rr.read_json("ring:t/")
         assert [(row["day"], row["n"]) for row in rows.collect()] == [(1, 0), (2, 7), (5, 8)]
         rows.filter(lambda row: row["day"] == 2).write_json("ring:t", partition_by="day", overwrite=True)
-        assert on_ring(ring, "t/").keys() == {"_SUCCESS", "day=2/part-00000"}
+        assert on_ring(ring, "t/").keys() == {"_SUCCESS", "day=2/part-00000.by-int"}
         ring.put(__file__, "t/day=2/mine")
         for name in ("ring:t", "ring:t/day=2"):
             with pytest.raises(OutputError, match="mine"):
@@ -97,7 +97,7 @@ def test_the_client_publishes_what_no_peer_can_even_without_one_entry(
             days(*ODD).write_parquet("ring:many", partition_by="day", overwrite=True)
         assert on_ring(ring, "many/") == right
         days(1).write_json("ring:many", partition_by="day", overwrite=True)
-    assert on_ring(ring, "many/").keys() == {"_SUCCESS", "day=1/part-00000"}
+    assert on_ring(ring, "many/").keys() == {"_SUCCESS", "day=1/part-00000.by-int"}
 
 
 @pytest.mark.parametrize("is_on_ring", [False, True])
@@ -132,6 +132,6 @@ def test_an_empty_output_on_the_ring_is_replaced_with_its_added_days(ring: Local
     with rr.session(on=ring):
         days(1).filter(lambda _: False).write_json("ring:empty", partition_by="day")
         rr.items([{"n": 7}]).write_json("ring:empty/day=1")
-        assert rr.read_json("ring:empty", folder_columns=True).collect() == [{"n": 7, "day": 1}]
+        assert rr.read_json("ring:empty").collect() == [{"n": 7, "day": 1}]
         days(2).write_json("ring:empty", partition_by="day", overwrite=True)
-    assert on_ring(ring, "empty/").keys() == {"_SUCCESS", "day=2/part-00000"}
+    assert on_ring(ring, "empty/").keys() == {"_SUCCESS", "day=2/part-00000.by-int"}

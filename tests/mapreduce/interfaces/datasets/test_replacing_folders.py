@@ -55,7 +55,7 @@ def test_no_day_of_a_half_replaced_output_is_read_or_written(
 
     def move_only_one(storage: UrlStorage, names: dict[str, str]) -> None:
         move(storage, dict([min(names.items())]))
-        if "day=2/part-00000" in names:
+        if "day=2/part-00000.by-int" in names:
             raise KeyboardInterrupt
 
     write(days(1, 2), "json", out)
@@ -82,7 +82,7 @@ def test_overwrite_names_the_unfinished_job_of_a_day(out: str) -> None:
     with pytest.raises(OutputError, match="another job writes day=1, or was killed"):
         write(days(2), "json", out)
     rr.items([{"n": 9}]).write_json(f"{out}/day=1", overwrite=True)
-    assert list(write(days(2), "json", out)) == ["day=2/part-00000"]
+    assert list(write(days(2), "json", out)) == ["day=2/part-00000.by-int"]
 
 
 def only_record(record: Any) -> Any:
@@ -131,7 +131,7 @@ def test_a_job_that_gets_the_folder_column_runs_in_place() -> None:
 @pytest.mark.parametrize("out", ["directory"], indirect=True)
 def test_files_that_hold_their_folders_column_are_rewritten_in_place(out: str, text: str) -> None:
     write(days(1), "json", out)
-    Path(out, "day=1/part-00000").write_bytes(text.encode())
+    Path(out, "day=1/part-00000.by-int").write_bytes(text.encode())
     rr.read(out).write(out, overwrite=True)
     assert rr.read(out).collect() == text.splitlines()
 
@@ -179,4 +179,4 @@ def test_folders_are_copied_to_the_same_path_in_another_store(out: str) -> None:
     other = out.replace("store", "store:2")
     for _ in range(2):
         rr.read_json(out).write_json(other, overwrite=True)
-    assert rr.read_json(other).collect() == [{"n": 0}]
+    assert rr.read_json(other).collect() == [{"n": 0, "day": 1}]
