@@ -18,7 +18,7 @@ import pyarrow as pa
 
 from mapreduce.errors import BadValue, InputError
 from mapreduce.plan import Split
-from mapreduce.records.columns.arrays import table_of
+from mapreduce.records.columns.arrays import contiguous, table_of
 from mapreduce.records.columns.conversion import (
     ARROW_TYPES,
     columns_of,
@@ -27,7 +27,13 @@ from mapreduce.records.columns.conversion import (
     with_constants,
 )
 from mapreduce.records.columns.schemas import conformed, unified
-from mapreduce.records.columns.text_to_tables import ParsedTable, TableParser, parse_json, parse_lines
+from mapreduce.records.columns.text_to_tables import (
+    ParsedTable,
+    TableParser,
+    parse_json,
+    parse_lines,
+    without_date_gaps,
+)
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch
@@ -122,7 +128,7 @@ class TableReader:
                 continue
             selected = SelectedBatch(batch, reader)
             types = {name: (reader.types or {}).get(name, str) for name in selected.columns or ()}
-            self.convert = partial(_fitted, _schema(types), batch)
+            self.convert = partial(_fitted_csv, _schema(types), selected)
             yield selected
 
     def _json(self, reader: Any, split: Split) -> Iterator[Batch]:
@@ -147,6 +153,9 @@ def _json_table(data: bytes, schema: pa.Schema, reader: Any) -> pa.Table | None:
     table = parse_json(data, parsed, ignore_others=reader.columns is not None)
     if table is None:
         return None
+    for at, field in enumerate(table.schema):
+        if field.name in reader.dates and pa.types.is_string(field.type):
+            table = table.set_column(at, field, without_date_gaps(contiguous(table[at])))
     expected_nulls = {name: len(table) if name in absent else 0 for name in defaults}
     if any(table[name].null_count != count for name, count in expected_nulls.items()):
         return None
@@ -179,6 +188,13 @@ def _json_schema(reader: Any, split: Split) -> pa.Schema:
             records = [record for record in batch.each() if not isinstance(record, InputError)]
             known.append(table_of_values(columns_of(records)).schema)
     return unified([*known, _schema(reader.types or {})])
+
+
+def _fitted_csv(schema: pa.Schema, batch: SelectedBatch, records: list[Any]) -> pa.Table:
+    if batch.unread is not None:
+        # An action that can do without tables then takes Python rows, where only its use fails.
+        raise BadValue(batch.unread.message)
+    return _fitted(schema, batch, records)
 
 
 def _fitted(schema: pa.Schema, batch: Batch, records: list[Any]) -> pa.Table:

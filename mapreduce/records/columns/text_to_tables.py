@@ -37,15 +37,17 @@ from mapreduce.records.columns.arrays import (
     with_gaps,
 )
 from mapreduce.records.columns.conversion import ARROW_TYPES
+from mapreduce.records.readers.dates import DATE_GAPS
 from mapreduce.records.readers.field_types import (
     EXACT_FLOATS,
+    GAPS,
     NOT_CONVERTIBLE,
     UndeclaredFloat,
     converted,
     fits_columns,
 )
 from mapreduce.records.readers.headers import Beginning
-from mapreduce.records.readers.inference import GAPS, typed_field
+from mapreduce.records.readers.inference import Notation, notations_of, typed_field
 from mapreduce.records.readers.lines import LineBatch
 from mapreduce.records.readers.selection import sources_of
 from mapreduce.records.readers.table_rows import Lines, Parsed, Parser
@@ -53,6 +55,7 @@ from mapreduce.records.readers.table_rows import Lines, Parsed, Parser
 # Python reads so few rows of so many columns faster than Arrow's functions are called for each column.
 WIDE_COLUMNS = 256
 FEW_ROWS = 48
+_LONGEST_GAP = max(map(len, DATE_GAPS))
 _NEWLINE = ord("\n")
 _BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 _UNDECODED = "\ufffd"  # stands for bytes that the reader must report
@@ -116,11 +119,16 @@ class TableParser(Parser):
         self._nulls = [word.encode(errors="surrogatepass") for word in reader.nulls]
         self._header = list(beginning.columns or ())
         self._sources = sources_of(reader, self._header, input_name) if self._header else {}
+        self._notations = notations_of(reader, self._sources)
+        self._dates = (
+            {name for name, one in self._notations.items() if one.nulls >= DATE_GAPS}
+            if reader.dates
+            else set()
+        )
         self._is_usual = (
             bool(self._header)
             and (beginning.delimiter + (reader.quotechar or "")).isascii()
-            and not (reader.escapechar or reader.skipinitialspace or reader.thousands)
-            and reader.decimal == "."
+            and not (reader.escapechar or reader.skipinitialspace or reader.rewrites_numbers)
             and fits_columns(self._types)
         )
 
@@ -149,14 +157,15 @@ class TableParser(Parser):
 
     def _number_columns(self, fields: pa.Table) -> dict[str, pa.Array]:
         """Return `_column` of each column of numbers, with far fewer calls."""
-        alike: dict[tuple[type, bool], dict[str, pa.Array]] = {}
+        alike: dict[tuple[type, Notation, bool], dict[str, pa.Array]] = {}
         for name, source in self._sources.items():
             kind = self._types.get(name, str)
             if source is not None and kind in (int, float):
-                alike.setdefault((kind, name in self._inferred), {})[name] = contiguous(fields[source])
+                how = kind, self._notations[name], name in self._inferred
+                alike.setdefault(how, {})[name] = contiguous(fields[source])
         columns: dict[str, pa.Array] = {}
-        for (kind, is_inferred), texts in alike.items():
-            convert = partial(self._converted, kind=kind, is_inferred=is_inferred)
+        for (kind, notation, is_inferred), texts in alike.items():
+            convert = partial(self._converted, kind=kind, notation=notation, is_inferred=is_inferred)
             columns.update(zip(texts, converted_together(list(texts.values()), convert), strict=True))
         return columns
 
@@ -165,13 +174,15 @@ class TableParser(Parser):
         source = self._sources[name]
         if source is None:
             return pa.nulls(len(fields), ARROW_TYPES.get(kind))
-        return self._converted(contiguous(fields[source]), kind, is_inferred=name in self._inferred)
+        texts = contiguous(fields[source])
+        column = self._converted(texts, kind, self._notations[name], is_inferred=name in self._inferred)
+        return without_date_gaps(column) if name in self._dates else column
 
-    def _converted(self, fields: pa.Array, kind: type, *, is_inferred: bool) -> pa.Array:
+    def _converted(self, fields: pa.Array, kind: type, notation: Notation, *, is_inferred: bool) -> pa.Array:
         texts = self._with_nulls(fields)
         if self.dialect.inferred is None or kind is str:
             return converted_fields(texts, kind)
-        return _typed_fields(texts, kind, self.dialect, is_inferred=is_inferred)
+        return _typed_fields(texts, kind, notation, is_inferred=is_inferred)
 
     def _with_nulls(self, fields: pa.Array) -> pa.Array:
         if not self._nulls:
@@ -243,9 +254,23 @@ def _quotes_enclose_fields(data: bytes, quote: int, delimiter: int) -> bool:
     return len(quotes) % 2 == 0 and bool(is_border.all())
 
 
-def _typed_fields(fields: pa.Array, kind: type, reader: Any, *, is_inferred: bool) -> pa.Array:
+def without_date_gaps(texts: pa.Array) -> pa.Array:
+    """Return a column of dates with null for the words that mark a gap."""
+    if not len(texts) or np.diff(bytes_of(texts)[0]).min() > _LONGEST_GAP:
+        return texts
+    is_gap = flags(compute().is_in(texts, pa.array(sorted(DATE_GAPS))))
+    return nulled(texts, is_valid(texts) & ~is_gap)
+
+
+def _typed_fields(fields: pa.Array, kind: type, notation: Notation, *, is_inferred: bool) -> pa.Array:
     """Apply `typed_field` to a column. Raises one of `NOT_CONVERTIBLE`."""
-    if kind in (int, float):
+    if kind in (int, float) and not notation.is_plain:
+        is_usual = compute().match_substring_regex(fields, rf"\A(?:{notation.usual_pattern(kind)})\z")
+        if compute().all(is_usual).as_py():
+            if notation.thousands:
+                fields = compute().replace_substring(fields, notation.thousands, "")
+            return converted_fields(compute().replace_substring(fields, notation.decimal, "."), kind)
+    elif kind in (int, float):
         if _are_plain_numbers(fields, kind):
             return converted_fields(fields, kind)
         is_gap = flags(compute().is_in(fields, pa.array(sorted(GAPS))))
@@ -255,7 +280,7 @@ def _typed_fields(fields: pa.Array, kind: type, reader: Any, *, is_inferred: boo
             return contiguous(with_gaps(converted_fields(filled, kind), rows, len(fields)))
     encoded = fields.dictionary_encode()
     texts = encoded.dictionary.to_pylist()
-    values = [typed_field(text, kind, reader, is_inferred=is_inferred) for text in texts]
+    values = [typed_field(text, kind, notation, is_inferred=is_inferred) for text in texts]
     return pa.array(values, ARROW_TYPES.get(kind)).take(encoded.indices)
 
 

@@ -156,7 +156,11 @@ class FromStart:
 
 
 def selected(batch: Batch, reader: Any) -> Batch:
-    """Apply a reader's `columns`, `types` and `nulls` to a batch."""
+    """Apply a reader's `columns`, `types`, `nulls` and `dates` to a batch."""
+    if getattr(reader, "dates", ()) and not hasattr(reader, "header"):  # CSV does that along with its types
+        from mapreduce.records.readers.selection import WithoutDateGaps
+
+        batch = WithoutDateGaps(batch, reader.dates)
     if not (reader.columns or reader.types or reader.nulls):
         return batch
     from mapreduce.records.readers.selection import SelectedBatch

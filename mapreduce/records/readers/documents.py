@@ -110,11 +110,12 @@ class Json(FromStart):
 
 @dataclass(frozen=True, slots=True)
 class SelectedJson(Json):
-    """The objects of JSON documents, with the `columns`, `types` and `nulls` of `JsonLines`."""
+    """The objects of JSON documents, with the `columns`, `types`, `nulls` and `dates` of `JsonLines`."""
 
     columns: Sequence[str] | None = None
     types: Mapping[str, type] | None = field(default=None, hash=False)
     nulls: Sequence[str] = ()
+    dates: Sequence[str] = ()
 
     def __post_init__(self) -> None:
         from mapreduce.records.readers.selection import check_selection

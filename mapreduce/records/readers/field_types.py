@@ -15,6 +15,9 @@ from typing import Any
 from mapreduce.errors import BadValue, JobDefinitionError
 from mapreduce.records.values.columns import short_repr
 
+# What R, Excel, numpy and databases write for a gap. In a text column they stay: NA is also Namibia.
+GAPS = frozenset({"", "NA", "N/A", "n/a", "#N/A", "<NA>", "NaN", "nan", "NULL", "null", "None", "\\N"})
+
 _BOOLEANS = {"true": True, "false": False, "1": True, "0": False}
 
 # As pandas writes the integers of a column with gaps. Three zeros may be those of a thousand.

@@ -52,6 +52,7 @@ class JsonLines:
         encoding, errors, max_record_bytes: They work as in `Text`.
         columns, types, nulls: They work as in `Csv`. Each line must then be an object; a missing field is
             None.
+        dates: In these fields, words such as "NA" are None. `read_json` sets it.
     """
 
     encoding: str = "utf-8"
@@ -60,6 +61,7 @@ class JsonLines:
     columns: Sequence[str] | None = None
     types: Mapping[str, type] | None = field(default=None, hash=False)
     nulls: Sequence[str] = ()
+    dates: Sequence[str] = field(default=(), kw_only=True)
 
     gives_pairs: ClassVar[bool] = False
 

@@ -9,12 +9,14 @@ import sys
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import count, repeat
 from operator import itemgetter
 from typing import Any
 
 from mapreduce.errors import Cause, InputError, JobDefinitionError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.readers.batches import Batch, DerivedBatch
+from mapreduce.records.readers.dates import DATE_GAPS
 from mapreduce.records.readers.field_types import (
     NOT_CONVERTIBLE,
     Rounded,
@@ -23,8 +25,9 @@ from mapreduce.records.readers.field_types import (
     not_convertible,
     rounded,
 )
-from mapreduce.records.readers.inference import misfit, typed_column, typed_field
+from mapreduce.records.readers.inference import misfit, notations_of, typed_column, typed_field
 from mapreduce.records.readers.rows import MissingColumn, Row, plain_name
+from mapreduce.records.readers.unread_fields import UnreadField
 from mapreduce.records.values.columns import short_repr
 
 
@@ -110,6 +113,7 @@ class SelectedBatch(DerivedBatch[Batch]):
 
     Attributes:
         columns: Every record has these columns. It is None if records may differ.
+        unread: It is the first such value in the records that it has given.
     """
 
     def __init__(self, batch: Batch, reader: Any) -> None:
@@ -126,6 +130,14 @@ class SelectedBatch(DerivedBatch[Batch]):
         if header:
             self._sources = sources_of(reader, header, batch.name)
         self.columns = tuple(self._sources) or None
+        self._notations = notations_of(reader, {*self._sources, *self._types}) if self._is_sampled else {}
+        # Whoever names columns uses them.
+        unnamed = self._inferred if reader.columns is None else ()
+        self._may_stay_unread = {
+            name for name, one in self._notations.items() if one.is_sampled and name in unnamed
+        }
+        self.unread: UnreadField | None = None
+        self._places: list[str] = []
 
     @property
     def records(self) -> list[Any]:
@@ -135,7 +147,7 @@ class SelectedBatch(DerivedBatch[Batch]):
                 return self._by_column(given)
         records: list[Any] = []
         try:
-            records.extend(map(self._selected, given))  # keeps those before an exception
+            records.extend(map(self._selected, given, count()))  # keeps those before an exception
         except ValueError as error:
             raise InputError(f"{self.locate(len(records))}: {error}") from None
         return records
@@ -148,27 +160,31 @@ class SelectedBatch(DerivedBatch[Batch]):
                 continue
             texts = map(itemgetter(source), records)
             kind = self._types.get(name, str)
-            columns.append(typed_column(texts, kind, self._reader, is_inferred=name in self._inferred))
+            columns.append(
+                typed_column(texts, kind, self._notations[name], is_inferred=name in self._inferred)
+            )
         return [Row(zip(self._sources, values, strict=True)) for values in zip(*columns, strict=True)]
 
     def each(self) -> Iterator[Any]:
         return self.each_for(range(sys.maxsize))
 
     def each_for(self, wanted: range) -> Iterator[Any]:
-        places: list[str] = []
         for index, record in enumerate(self.source.each()):
             try:
                 if index in wanted and not isinstance(record, InputError):
-                    record = self._selected(record)
+                    record = self._selected(record, index)
             except ValueError as error:
-                places = places or self.record_places()
-                record = InputError(f"{places[index]}: {error}")
+                record = InputError(f"{self._place(index)}: {error}")
             yield record
 
     def record_places(self) -> list[str]:
         return self.source.record_places()
 
-    def _selected(self, record: Any) -> dict[str, Any]:
+    def _place(self, index: int) -> str:
+        self._places = self._places or self.record_places()
+        return self._places[index]
+
+    def _selected(self, record: Any, index: int) -> dict[str, Any]:
         if not isinstance(record, dict):
             raise ValueError(f"{short_repr(record)} has no named fields")
         absent = self._defaults and {name: one for name, one in self._defaults.items() if name not in record}
@@ -181,13 +197,47 @@ class SelectedBatch(DerivedBatch[Batch]):
         for name, kind in self._types.items():
             try:
                 if self._is_sampled:
-                    row[name] = typed_field(row[name], kind, self._reader, is_inferred=name in self._inferred)
+                    notation = self._notations[name]
+                    row[name] = typed_field(row[name], kind, notation, is_inferred=name in self._inferred)
                 else:
                     row[name] = converted(dict.get(row, name), kind)
             except Rounded:
                 raise rounded(name, row[name]) from None
             except NOT_CONVERTIBLE as error:
-                if name in self._inferred:
-                    raise ValueError(misfit(name, row[name], kind, self._reader)) from None
-                raise ValueError(not_convertible(name, row[name], kind, error)) from None
+                if name not in self._inferred:
+                    raise ValueError(not_convertible(name, row[name], kind, error)) from None
+                problem = misfit(name, row[name], kind, self._notations[name])
+                if name not in self._may_stay_unread:
+                    raise ValueError(problem) from None
+                unread = row[name] = UnreadField(self._place(index), problem)
+                if self.unread is None:
+                    self.unread = unread
         return row | absent if absent else row
+
+
+class WithoutDateGaps(DerivedBatch[Batch]):
+    """The values of JSON, with None for the words that mark a gap in some fields of dates."""
+
+    def __init__(self, batch: Batch, dates: Sequence[str]) -> None:
+        super().__init__(batch)
+        self._dates = dates
+
+    @property
+    def records(self) -> list[Any]:
+        records = self.source.records
+        with suppress(TypeError):  # a record is no object, or a field has no hash
+            if all(DATE_GAPS.isdisjoint(map(dict.get, records, repeat(name))) for name in self._dates):
+                return records
+        return list(map(self._without_gaps, records))
+
+    def each(self) -> Iterator[Any]:
+        return map(self._without_gaps, self.source.each())
+
+    def record_places(self) -> list[str]:
+        return self.source.record_places()
+
+    def _without_gaps(self, record: Any) -> Any:
+        for name in self._dates if type(record) is dict else ():
+            if type(value := record.get(name)) is str and value in DATE_GAPS:
+                record[name] = None
+        return record

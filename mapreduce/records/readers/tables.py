@@ -91,6 +91,8 @@ class Csv:
         all_columns: It lists every column that any of the files has. If `columns` or `types` names one that a
             file lacks, it is None in that file's rows.
         inferred: The types of these columns come from a sample. `read_csv` sets it.
+        dates, separators: `read_csv` sets these too: the columns of dates, in which words such as "NA" are
+            None, and `(decimal, thousands)` of each column whose sample has shown them.
         keep_apostrophes: True keeps the apostrophes that ringreduce has written before formulas, in parts
             named like `part-00000.escaped`. Those of other files always stay.
     """
@@ -116,6 +118,8 @@ class Csv:
     nulls: Sequence[str] = ()
     all_columns: Sequence[str] = field(default=(), hash=False)
     inferred: Sequence[str] | None = None
+    dates: Sequence[str] = field(default=(), kw_only=True)
+    separators: Mapping[str, tuple[str, str]] | None = field(default=None, hash=False, kw_only=True)
     escape_only_in_quotes: bool = field(default=False, kw_only=True)
     keep_apostrophes: bool = field(default=False, kw_only=True)
 

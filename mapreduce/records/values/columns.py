@@ -215,6 +215,7 @@ def short_repr(value: Any) -> str:
 
     brief = Repr()
     brief.maxstring = brief.maxother = brief.maxlong = 100
+    brief.repr_UnreadField = lambda one, _: f"<{one.problem}>"  # type: ignore[attr-defined]  # its repr raises
     brief.maxlist = brief.maxtuple = brief.maxdict = 20
     try:
         text = brief.repr(value)

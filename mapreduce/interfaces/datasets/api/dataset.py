@@ -391,7 +391,7 @@ class Dataset(TotalMethods[T_co]):
 
         check_partitions("sort", partitions)
         names = verbs.key_names("sort", key)
-        node = verbs.in_order(by_name.before_sort(self._node, names), key, reverse, partitions)
+        node = by_name.sorted_by(self._node, key, reverse, partitions)
         node.sorting = Sorting()
         return self._of_same(self._naming(node, names))
 

@@ -62,6 +62,8 @@ MAX_TAKEN_ROWS = 10_000
 MAX_PARTS = 100_000
 
 Key = Callable[..., Any] | str | Sequence[str] | None
+# It turns the function that gives a row's key columns, or None for whole rows, into one that gives its key.
+ByValue = Callable[[Callable[[Any], Any] | None], Callable[[Any], Any]] | None
 
 
 def own(parent: Node, method: str, function: Callable[..., Any], label: str, on_tables: Any = None) -> Mapped:
@@ -99,13 +101,25 @@ def key_names(method: str, key: Key) -> Names:
     return names
 
 
-def _keyed(parent: Node, method: str, key: Key, purpose: str, reverse: tuple[bool, ...] = ()) -> Mapped:
+def _keyed(
+    parent: Node,
+    method: str,
+    key: Key,
+    purpose: str,
+    reverse: tuple[bool, ...] = (),
+    by_value: ByValue = None,
+) -> Mapped:
     if key is None:
-        return own(parent, "map", of_tasks.Keyed(None, purpose, reverse), f"{method}()")
+        of_rows = by_value and Call(method, by_value(None), is_ours=True)
+        return own(parent, "map", of_tasks.Keyed(of_rows, purpose, reverse), f"{method}()")
     if names := key_names(method, key):
+        from mapreduce.interfaces.datasets.columns import sampled
+
         optional = named_columns.optional_fields(parent, names)
         function = named_columns.key_function(names, optional, is_single=isinstance(key, str))
-        call = Call(method, function, is_ours=True)
+        if method != "sort":
+            sampled.check_keys(parent, names)
+        call = Call(method, by_value(function) if by_value else function, is_ours=True)
         return own(parent, "map", of_tasks.Keyed(call, purpose, reverse), f"{method}({key!r})")
     call = Call.of(method, key)
     return _users(parent, "map", of_tasks.Keyed(call, purpose, reverse), call)
@@ -143,17 +157,23 @@ def _either(
 
 
 def _by_key(
-    parent: Node, method: str, key: Key, purpose: str, reverse: tuple[bool, ...] = (), **settings: Any
+    parent: Node,
+    method: str,
+    key: Key,
+    purpose: str,
+    reverse: tuple[bool, ...] = (),
+    by_value: ByValue = None,
+    **settings: Any,
 ) -> Node:
     """Return the shuffle of `distinct` or `sort`; the settings are those of the step for rows."""
     from mapreduce.interfaces.datasets import table_functions
     from mapreduce.steps.operations import COMPUTED_KEY, Rearrange
 
-    keyed = _keyed(parent, method, key, purpose, reverse)
+    keyed = _keyed(parent, method, key, purpose, reverse, by_value)
     of_rows = _shuffled(keyed, method, **settings)
     names = key_names(method, key)
     operation = Rearrange(key=names, keeps_first=purpose == "distinct", needs_one_layout=not names)
-    if names and not reverse:
+    if names and not (reverse or by_value):
         operation = replace(
             operation, descending=purpose == "descending", forgives_spelling=parent.has_csv_rows
         )
@@ -231,13 +251,19 @@ def distinct(parent: Node, key: Key, partitions: int | None) -> Node:
     return _by_key(parent, "distinct", key, "distinct", partitions=partitions, **functions)
 
 
-def in_order(parent: Node, key: Key, reverse: bool | Sequence[bool], partitions: int | None) -> Node:
+def in_order(
+    parent: Node, key: Key, reverse: bool | Sequence[bool], partitions: int | None, by_value: ByValue = None
+) -> Node:
     """See `Dataset.sort`. The shuffle keeps the order of a key's values, so the sort is stable."""
     directions = _directions(reverse, key_names("sort", key))
     purpose = "descending" if all(directions) else "ascending"
     mixed = directions if len(set(directions)) > 1 else ()
-    settings = {"reducer": of_tasks.each_value, "partitioner": TotalOrder(), "partitions": partitions}
-    return _by_key(parent, "sort", key, purpose, mixed, **settings)
+    settings: dict[str, Any] = {
+        "reducer": of_tasks.each_value,
+        "partitioner": TotalOrder(),
+        "partitions": partitions,
+    }
+    return _by_key(parent, "sort", key, purpose, mixed, by_value, **settings)
 
 
 def _directions(reverse: object, names: Names) -> tuple[bool, ...]:

@@ -5,6 +5,7 @@ of_sources       those of readers and items
 of_parquet       those of Parquet files, and which of them only some files have
 showing          those, and the first rows, for people
 by_name          what a verb does about the columns that it names
-numbers_in_text  comparisons of CSV columns that are text, but hold numbers
+sampled          what the sampled fields of a column say about its use
+comparing        how tasks compare text that holds numbers or dates
 in_folders       columns that folder names give to CSV and JSON
 """

@@ -1,6 +1,6 @@
 """Prepares the columns that a *verb*, a method of `Dataset` such as `sort` or `join`, is given by name.
 
-A column may be in folder names (`in_folders`), hold numbers as text (`numbers_in_text`), or be an optional
+A column may be in folder names (`in_folders`), hold numbers or dates as text (`sampled`), or be an optional
 field of JSON (`mapreduce.interfaces.datasets.named_columns`).
 
 Shell: may sample files, and warns.
@@ -8,31 +8,28 @@ Shell: may sample files, and warns.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
 from mapreduce.interfaces.datasets.api import summaries, verbs
-from mapreduce.interfaces.datasets.columns import known
-from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
-from mapreduce.interfaces.datasets.columns.numbers_in_text import (
-    TextCheck,
-    WithNumberKeys,
-    WithoutNumberKeys,
-    doubtful_columns,
+from mapreduce.interfaces.datasets.columns import known, sampled
+from mapreduce.interfaces.datasets.columns.comparing import (
+    Checked,
+    Comparison,
+    SortKey,
+    WithKeys,
+    WithoutKeys,
     key_column,
-    warn_of_order,
 )
+from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Node, Read, in_order
-from mapreduce.interfaces.datasets.named_columns import optional_fields, warn_of_misspelt_fields
-from mapreduce.interfaces.datasets.sources.table_files import dates_in_folders
+from mapreduce.interfaces.datasets.named_columns import Narrowed, optional_fields, warn_of_misspelt_fields
+from mapreduce.interfaces.datasets.verb_functions import ONLY_COLUMN
+from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import Names
-from mapreduce.records.readers.inference import NumbersInText
-from mapreduce.records.readers.rows import columns_like
-from mapreduce.records.values.columns import short_repr
-from mapreduce.system.warning_lines import warn
 
-__all__ = ["aggregated", "before_sort", "joined", "top", "with_folder_columns", "with_keys"]
+__all__ = ["aggregated", "joined", "sorted_by", "top", "with_folder_columns", "with_keys"]
 
 
 def with_folder_columns(node: Node, source: Node, names: Names) -> Node:
@@ -49,6 +46,7 @@ def with_folder_columns(node: Node, source: Node, names: Names) -> Node:
 
 def with_keys(parent: Node, names: Names) -> Node:
     """Return rows that all have these key columns, if the sample of their JSON has shown them."""
+    sampled.check_keys(parent, names)
     optional = optional_fields(parent, names)
     if optional is None or not optional.seen:
         return parent
@@ -61,6 +59,8 @@ def joined(node: Joined) -> Node:
     right_on = node.right_on or node.on
     warn_of_misspelt_fields(left, node.on)
     warn_of_misspelt_fields(right, right_on)
+    sampled.check_keys(left, node.on)
+    sampled.check_keys(right, right_on)
     if node.broadcast:  # a shuffle takes a missing key for None by itself
         node.parents = with_keys(left, node.on), right
     with_folder_columns(node, left, node.on)
@@ -68,11 +68,16 @@ def joined(node: Joined) -> Node:
     return known.derived(node, partial(known.joined, node.on, right_on, node.how), left, right)
 
 
-def before_sort(parent: Node, names: Names) -> Node:
-    """Return the rows to sort by these columns, and warn of numbers in text."""
-    checked, by_value = _checked(parent, names, "sort", can_compare_values=False)
-    assert not by_value
-    return checked
+def sorted_by(parent: Node, key: verbs.Key, reverse: bool | Sequence[bool], partitions: int | None) -> Node:
+    """See `Dataset.sort`."""
+    names = verbs.key_names("sort", key)
+    compared = _comparisons(parent, names, "sort")
+    parts = tuple(map(compared.get, names))
+    if key is None and (of_rows := sampled.renamed_comparison(parent, ONLY_COLUMN)):
+        parts = (of_rows,)
+    elif not _have_keys(compared):
+        return verbs.in_order(_checked(parent, compared, "sort"), key, reverse, partitions)
+    return verbs.in_order(parent, key, reverse, partitions, partial(SortKey, parts=parts))
 
 
 def top(parent: Node, count: int, column: str, by: Names, *, smallest: bool, partitions: int | None) -> Node:
@@ -80,75 +85,88 @@ def top(parent: Node, count: int, column: str, by: Names, *, smallest: bool, par
     top_of = partial(summaries.top, smallest=smallest, partitions=partitions)
     plain = top_of(parent, count, column, by)  # checks the arguments
     warn_of_misspelt_fields(parent, (*by, column))
-    checked, by_value = _checked(parent, (column,), "top", can_compare_values=True)
-    if by_value:
-        keyed = _own_on_both(parent, WithNumberKeys(by_value, (*by, column), keeps_text=False), "top")
-        if isinstance(parent, Read):  # a summary of files has all their folder columns
-            with_folder_columns(keyed, parent, parent.folder_names)
-        best = top_of(keyed, count, key_column(column), by)
-        return _own_on_both(best, WithoutNumberKeys(), "top")
-    return plain if checked is parent else top_of(checked, count, column, by)
+    sampled.check_keys(parent, by)
+    compared = _comparisons(parent, (column,), "top")
+    if not compared:
+        return plain
+    has_keys = _have_keys(compared)
+    if has_keys:
+        rows = _own_on_both(parent, WithKeys(compared, (*by, column), keeps_text=False), "top")
+    else:
+        rows = _checked(parent, compared, "top")
+    if isinstance(parent, Read):  # a summary of files has all their folder columns
+        with_folder_columns(rows, parent, parent.folder_names)
+    if not has_keys:
+        return top_of(rows, count, column, by)
+    return _own_on_both(top_of(rows, count, key_column(column), by), WithoutKeys(), "top")
 
 
 def aggregated(parent: Node, results: summaries.Results, by: Names, partitions: int | None) -> Node:
     """See `Dataset.aggregate`."""
     plain = summaries.aggregated(parent, results, by, partitions)  # checks the arguments
-    warn_of_misspelt_fields(parent, summaries.named_in(results, by))
-    compared = {name: how[1] for name, how in results.items() if how[0] in ("min", "max")}
-    checked, by_value = _checked(parent, tuple(compared.values()), "aggregate", can_compare_values=True)
-    if not by_value:
-        return plain if checked is parent else summaries.aggregated(checked, results, by, partitions)
+    needed = summaries.named_in(results, by)
+    warn_of_misspelt_fields(parent, needed)
+
+    def columns_for(*functions: str) -> dict[str, str]:
+        return {name: how[1] for name, how in results.items() if how[0] in functions}
+
+    sampled.check_keys(parent, (*by, *columns_for("count_distinct").values()))
+    sampled.check_summed(parent, tuple(columns_for("sum", "mean").values()))
+    extremes = columns_for("min", "max")
+    compared = _comparisons(parent, tuple(extremes.values()), "aggregate")
+    if needed and _may_have_unread_fields(parent):
+        parent = _own_on_both(parent, Narrowed(needed), "aggregate")
+    elif not compared:
+        return plain
+    parent = _with_only(parent, needed)
+    if not _have_keys(compared):
+        return summaries.aggregated(_checked(parent, compared, "aggregate"), results, by, partitions)
     of_keys = {
         name: (results[name][0], key_column(column))
-        for name, column in compared.items()
-        if column in by_value
+        for name, column in extremes.items()
+        if column in compared
     }
-    adding = WithNumberKeys(by_value, summaries.named_in(results, by), keeps_text=True)
-    keyed = _own_on_both(parent, adding, "aggregate")
+    keyed = _own_on_both(parent, WithKeys(compared, needed, keeps_text=True), "aggregate")
     summary = summaries.aggregated(keyed, {**results, **of_keys}, by, partitions)
-    return _own_on_both(summary, WithoutNumberKeys(tuple(of_keys)), "aggregate")
+    return _own_on_both(summary, WithoutKeys(tuple(of_keys)), "aggregate")
 
 
-def _checked(
-    parent: Node, compared: Names, verb: str, *, can_compare_values: bool
-) -> tuple[Node, Mapping[str, NumbersInText]]:
-    """Warn of numbers and dates in text. Return the rows to compare, and the columns to compare by value."""
-    _warn_of_dates(parent, compared)
-    doubtful = doubtful_columns(parent, compared)
-    if doubtful is None:
-        return _own_on_both(parent, TextCheck(compared), verb), {}
-    by_value = {name: found for name, found in doubtful.items() if can_compare_values and found.are_plain}
-    for name, found in doubtful.items():
-        warn_of_order(name, found, is_by_value=name in by_value)
-    return parent, by_value
+def _comparisons(parent: Node, compared: Names, verb: str) -> dict[str, Comparison]:
+    return sampled.comparisons(parent, compared, mixes_types=verb == "sort")
 
 
-def _warn_of_dates(parent: Node, compared: Names) -> None:
-    reads = [one for one in in_order([parent]) if isinstance(one, Read)] if compared else []
-    examples = {name: example for read in reads for name, example in read.find_dates().items()}
-    gaps = {name: doubt for read in reads for name, doubt in read.find_date_gaps().items()}
-    for name in compared:
-        alike = columns_like(tuple(examples), name)
-        # Behind a function the type is unknown, and that function may have converted them.
-        if (alike or name in gaps) and (columns := columns_of(parent)) and columns.type_of(name) == "str":
-            if alike:
-                _warn_of_date(name, examples[alike[0]], "types")
-            if name in gaps:
-                warn(f"read_json: {gaps[name]}")
-    for read in in_order([parent], lambda node: node.picked_from if node.definitions else node.parents):
-        if isinstance(read, Read) and read.inputs.items is None:
-            for name, example in dates_in_folders(read, compared).items():
-                _warn_of_date(name, example, "types" if read.folder_names else "folder_types")
+def _have_keys(compared: Mapping[str, Comparison]) -> bool:
+    return any(comparison.has_keys for comparison in compared.values())
 
 
-def _warn_of_date(column: str, example: str, option: str) -> None:
-    warn(
-        f"column {column!r} holds dates such as {short_repr(example)}, which are compared as text, since "
-        "only ISO dates are read; convert it in a map with datetime.strptime; for text, pass "
-        f"{option}={{{column!r}: str}}"
-    )
+def _checked(parent: Node, compared: Mapping[str, Comparison], verb: str) -> Node:
+    """Return the same rows, which fail if a field contradicts the sample."""
+    if not compared:
+        return parent
+    node = _own_on_both(parent, Checked(compared), verb)
+    node.has_csv_rows = parent.has_csv_rows
+    node.picked_from = (parent,)
+    return node
 
 
-def _own_on_both(parent: Node, function: TextCheck | WithNumberKeys | WithoutNumberKeys, verb: str) -> Node:
+def _may_have_unread_fields(parent: Node) -> bool:
+    """Whether a function may pass on an `UnreadField`, which must be dropped before its row is stored."""
+    nodes = in_order([parent])
+    has_separators = any(isinstance(one, Read) and getattr(one.reader, "separators", None) for one in nodes)
+    return has_separators and any(one.definitions for one in nodes)
+
+
+def _with_only(parent: Node, needed: Names) -> Node:
+    """Have CSV files parse only some columns, as they would for a summary that reads them itself."""
+    if not (isinstance(parent, Read) and type(parent.reader) is readers.Csv) or parent.folder_names:
+        return parent
+    types = parent.reader.types or {}
+    if not types.keys() >= set(needed):
+        return parent
+    own = {name: types[name] for name in needed}
+    return replace(parent, reader=replace(parent.reader, columns=tuple(own), types=own))
+
+
+def _own_on_both(parent: Node, function: Checked | Narrowed | WithKeys | WithoutKeys, verb: str) -> Node:
     """Apply a function to rows or to tables, whichever the parent gives."""
     return verbs.own(parent, "map", function, f"{verb}()", function.of_table)

@@ -12,16 +12,33 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mapreduce.interfaces.datasets.logical.nodes import Kept, Node, United, in_order
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.readers.rows import columns_like
 
-__all__ = ["Columns", "columns_of", "columns_of_rows", "derived", "origins_of"]
+if TYPE_CHECKING:
+    from mapreduce.records.readers.field_samples import FieldSample
+
+__all__ = ["Columns", "Sampled", "columns_of", "columns_of_rows", "derived", "origins_of"]
 
 UNKNOWN = "?"
 ANY_NUMBER = "number"
+
+
+class Sampled(str):
+    """The name of a type that nobody has declared, with the samples of its fields. Verbs pass it on."""
+
+    __slots__ = ("samples",)
+    samples: tuple[FieldSample, ...]
+
+    @staticmethod
+    def of(kind: str, samples: Iterable[FieldSample]) -> Sampled:
+        """Return a type's name with these samples."""
+        named = Sampled(kind)
+        named.samples = tuple(dict.fromkeys(samples))
+        return named
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,6 +52,13 @@ class Columns:
 
     types: Mapping[str, str]
     is_complete: bool = True
+
+    def with_samples(self, samples: Mapping[str, FieldSample]) -> Columns:
+        """Return the same columns, of which some have the samples of their fields."""
+        marked = {
+            name: Sampled.of(kind, [samples[name]]) for name, kind in self.types.items() if name in samples
+        }
+        return Columns({**self.types, **marked}, self.is_complete)
 
     def type_of(self, name: str) -> str:
         """Return the type of a column, however a header spells it."""
@@ -85,9 +109,13 @@ def _type_name(value: object) -> str:
 def _merged(pairs: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Any column may have gaps, so None is named only if it is the only type."""
     kinds: dict[str, dict[str, None]] = {}
+    samples: dict[str, list[FieldSample]] = {}
     for name, kind in pairs:
         kinds.setdefault(name, {}).update(dict.fromkeys(kind.split(" | ")))
-    return {name: " | ".join(one for one in seen if one != "None") or "None" for name, seen in kinds.items()}
+        if isinstance(kind, Sampled):
+            samples.setdefault(name, []).extend(kind.samples)
+    types = {name: " | ".join(one for one in seen if one != "None") or "None" for name, seen in kinds.items()}
+    return types | {name: Sampled.of(types[name], own) for name, own in samples.items()}
 
 
 def derived(node: Node, derive: Callable[..., Columns | None], *sources: Node) -> Node:

@@ -40,6 +40,7 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     United,
     check_caches,
     in_order,
+    used_columns,
 )
 from mapreduce.interfaces.datasets.named_columns import Narrowed
 from mapreduce.interfaces.datasets.slicing.cutting import first_inputs
@@ -115,6 +116,7 @@ class Compiler(LastSteps):
         self._with_folders = self._takers_of_folders(nodes)
         self._file_batches = FileBatches(nodes)
         self._expected = expected_columns(nodes)
+        self._used = used_columns(nodes, ends)
         note_stored_guesses([node for node in nodes if isinstance(node, United)])
         reader_counts = Counter([*ends, *(parent for node in nodes for parent in self._parents(node))])
         flows: dict[Node, Flow] = {}

@@ -20,13 +20,20 @@ from mapreduce.interfaces.datasets.logical.nodes import Read
 from mapreduce.interfaces.datasets.verb_functions import counted_table
 from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
+from mapreduce.records.columns.plain_rows import Names
+from mapreduce.records.readers.rows import plain_name
 
 __all__ = ["first_reader"]
 
 
-def first_reader(step: PlannedStep, read: Read, stages: Sequence[Stage]) -> Any:
-    """Return the reader for a step that applies these stages to the rows of `read`."""
+def first_reader(step: PlannedStep, read: Read, stages: Sequence[Stage], used: Names | None) -> Any:
+    """Return the reader for a step that applies these stages to the rows of `read`.
+
+    The job reads only the `used` columns of those rows. None stands for all.
+    """
     reader = step.reader or read.reader
+    if used is not None and getattr(reader, "separators", None):
+        reader = _with_unused_as_text(reader, used)
     if reader is not None and read.inputs.items is None:  # asking for a reader's class would import it
         reader = _with_all_columns(reader, step, read)
     if not read.folder_types:
@@ -37,6 +44,19 @@ def first_reader(step: PlannedStep, read: Read, stages: Sequence[Stage]) -> Any:
     if type(reader) in (readers.Csv, readers.JsonLines) and _fills_folder_columns(step, read, stages):
         return _with_declared_columns(reader, read.folder_types)
     return reader
+
+
+def _with_unused_as_text(reader: Any, used: Names) -> Any:
+    """A stray field among numbers with separators must not fail a job that never looks at them."""
+    wanted = set(map(plain_name, used))
+    unused = [
+        name for name in reader.inferred if name in reader.separators and plain_name(name) not in wanted
+    ]
+    return (
+        replace(reader, types={name: str if name in unused else kind for name, kind in reader.types.items()})
+        if unused
+        else reader
+    )
 
 
 def _with_all_columns(reader: Any, step: PlannedStep, read: Read) -> Any:

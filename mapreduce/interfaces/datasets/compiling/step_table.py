@@ -51,6 +51,7 @@ class StepTable:
         self._of_earlier_jobs: dict[str, tuple[OwnInputs, ...]] = {}  # with their `first_inputs`
         self._stable: set[Node] = set()
         self._with_folders: dict[Read, set[Node]] = {}
+        self._used: Mapping[Node, tuple[str, ...] | None] = {}  # see `used_columns`
         self._file_batches = FileBatches([])
 
     def job(self, side_files: Mapping[str, str] | None = None, *, feeds_job: bool = False) -> PlannedJob:
@@ -66,7 +67,11 @@ class StepTable:
         is_slow = any(not stage.call.is_ours or stage.call.method == "join" for stage in flow.stages)
         if flow.read is not None:
             inputs = self._inputs_of(flow, flow.read, is_slow=is_slow)
-            step = replace(step, reader=first_reader(step, flow.read, flow.stages), inputs=inputs)
+            step = replace(
+                step,
+                reader=first_reader(step, flow.read, flow.stages, self._used.get(flow.read)),
+                inputs=inputs,
+            )
         elif flow.after:
             step = replace(step, after=flow.after)
             if is_slow and not any(map(_takes_what_comes, flow.stages)):

@@ -10,7 +10,7 @@ Shell: draws the ids of kept steps.
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from types import CodeType
@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.own_inputs import OwnInputs
     from mapreduce.records.columns.plain_rows import Names
-    from mapreduce.records.readers.inference import NumbersInText
 
 __all__ = [
     "Aggregate",
@@ -53,6 +52,7 @@ __all__ = [
     "check_caches",
     "in_order",
     "kept",
+    "used_columns",
 ]
 
 
@@ -119,9 +119,6 @@ class Read(Node):
 
     Attributes:
         has_optional_fields: Its rows are JSON objects, which may lack a field that others have.
-        numbers_in_text: It describes each column that is read as text although it holds numbers.
-        find_dates: It gives an example field for each column of text whose dates would sort wrongly as text.
-        find_date_gaps: It gives a warning for each field of JSON that has words such as NA among its dates.
         row_changes: Each finds ways in which its rows differ from those of 0.14; see `row_changes`.
         layouts_on_peers: It lists the columns of the Parquet files that only peers can open. It is None until
             an action has asked for them.
@@ -134,9 +131,6 @@ class Read(Node):
     inputs: OwnInputs
     reader: Any
     has_optional_fields: bool = False
-    numbers_in_text: Mapping[str, NumbersInText] = field(default_factory=dict)
-    find_dates: Callable[[], Mapping[str, str]] = dict
-    find_date_gaps: Callable[[], Mapping[str, str]] = dict
     row_changes: tuple[Callable[[], Iterable[RowChange]], ...] = ()
     layouts_on_peers: tuple[tuple[tuple[str, ...], bytes], ...] | None = None
     folder_names: tuple[str, ...] = ()
@@ -338,6 +332,28 @@ def check_caches(ends: Iterable[Node]) -> None:
         from mapreduce.interfaces.datasets.logical.cache_names import check_cache_names
 
         check_cache_names(stages)
+
+
+def used_columns(nodes: Sequence[Node], ends: Iterable[Node]) -> dict[Node, Names | None]:
+    """Return the columns of each node that later ones may read. None means all. Parents come first."""
+    used: dict[Node, Names | None] = dict.fromkeys(ends)
+    for node in reversed(nodes):
+        own = used.get(node)
+        if isinstance(node, Joined) and own is not None:
+            needed: Names | None = (
+                *node.on,
+                *(node.right_on or ()),
+                *own,
+                *(name.partition("_right")[0] for name in own),
+            )
+        else:
+            needed = node.columns_read(own)
+        for parent in node.parents:
+            known = used.get(parent, ())
+            used[parent] = (
+                None if known is None or needed is None else tuple(dict.fromkeys((*known, *needed)))
+            )
+    return used
 
 
 def in_order(

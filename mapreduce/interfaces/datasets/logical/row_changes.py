@@ -18,7 +18,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from mapreduce.errors import InputError
-from mapreduce.interfaces.datasets.logical.nodes import Mapped, Node, Read, in_order
+from mapreduce.interfaces.datasets.logical.nodes import Mapped, Node, Read, in_order, used_columns
 
 __all__ = ["RowChange", "changes_before", "remember_inputs"]
 
@@ -59,13 +59,10 @@ def remember_inputs(ends: Iterable[Node]) -> None:
 def changes_before(node: Node) -> tuple[tuple[str, str], ...]:
     """Return `what` and `keep` of each change that may show in a node's rows."""
     nodes = in_order([node])
-    used: dict[Node, tuple[str, ...] | None] = {node: None}  # None stands for all columns
+    used = used_columns(nodes, [node])
     combined: set[Node] = set()  # a later row may depend on several of theirs
     for one in reversed(nodes):
-        needed = one.columns_read(used[one])
         for parent in one.parents:
-            known = used.get(parent, ())
-            used[parent] = None if known is None or needed is None else (*known, *needed)
             if one in combined or not (isinstance(one, Mapped) and one.stage.takes_single_rows):
                 combined.add(parent)
     reads = [one for one in nodes if isinstance(one, Read)]

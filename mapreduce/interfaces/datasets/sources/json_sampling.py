@@ -24,11 +24,12 @@ from __future__ import annotations
 import json
 import os
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
-from functools import partial
-from itertools import chain
+from itertools import filterfalse
+from operator import itemgetter
+from types import NoneType
 from typing import Any, NamedTuple
 
 from mapreduce.errors import InputError, JobError
@@ -42,6 +43,7 @@ from mapreduce.interfaces.datasets.sources.sample_positions import (
     stretches,
 )
 from mapreduce.interfaces.datasets.sources.sampled_damage import SampledDamage
+from mapreduce.interfaces.datasets.sources.sampling import ROWS_PER_FILE_ON_PEERS, first_rows_on_peers
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.plan import Split
 from mapreduce.records.inputs.input_errors import read_from
@@ -52,19 +54,14 @@ from mapreduce.records.outputs.formats import format_by_ending
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Json, JsonLines
 from mapreduce.records.readers.documents import has_bad_first_line
-from mapreduce.records.readers.inference import (
-    DATE_FIELDS,
-    GAPS,
-    GapsAmongDates,
-    looks_like_date,
-    unordered_date,
-)
+from mapreduce.records.readers.field_samples import FieldSample
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["has_lines", "is_output_on_ring", "sampled_json"]
+__all__ = ["JsonSample", "fields_of_dates", "has_lines", "is_output_on_ring", "sampled_json"]
 
 # Unless its name says lines, a file whose first line is longer is taken for one array.
 LONG_LINE_BYTES = 1 << 20
+GLANCED_FILES = 4
 
 
 class _Layout(Enum):
@@ -151,90 +148,110 @@ def _beginning(file: InputSource, encoding: str, limit_bytes: int) -> str:
 
 
 class JsonSample(NamedTuple):
-    """The fields of the sampled objects, if any, the first texts of each, and the words among dates."""
+    """The fields of the sampled objects, if any, and the values of those with text, numbers or null."""
 
     columns: Columns | None
-    texts: Mapping[str, list[str]]
-    date_gaps: Mapping[str, GapsAmongDates]
+    fields: Mapping[str, FieldSample]
 
-    def gaps_among_dates(self, reader: JsonLines) -> dict[str, str]:
-        """Return a warning for each field without a declared type that has words among its dates."""
-        undeclared = {name: gaps for name, gaps in self.date_gaps.items() if name not in (reader.types or ())}
-        return {name: doubt for name, gaps in undeclared.items() if (doubt := gaps.doubt(name, reader.nulls))}
+    @property
+    def dates(self) -> list[str]:
+        """The fields whose values are all dates, times or gaps."""
+        return [name for name, sample in self.fields.items() if sample.holds_dates]
 
-    def dates_in_text(self, reader: JsonLines) -> dict[str, str]:
-        """Return an example for each field without a declared type whose dates would sort wrongly."""
-        examples = {
-            name: unordered_date([text for text in texts if text not in reader.nulls])
-            for name, texts in self.texts.items()
-            if name not in (reader.types or ())
-        }
-        return {name: example for name, example in examples.items() if example}
+
+class _Objects:
+    """Collects a sample. The texts in `nulls` count as null."""
+
+    def __init__(self, nulls: Sequence[str]) -> None:
+        self._nulls = frozenset(nulls)
+        self._examples: dict[tuple[object, ...], dict[str, Any]] = {}  # the first record of each layout
+        self._fields: dict[str, FieldSample] = {}
+
+    def add(self, records: Iterable[Any]) -> None:
+        alike: defaultdict[tuple[object, ...], list[dict[str, Any]]] = defaultdict(list)
+        for record in records:
+            if isinstance(record, dict):
+                alike[*record, *map(type, record.values())].append(record)
+        texts: defaultdict[str, list[str]] = defaultdict(list)
+        for layout, objects in alike.items():
+            self._examples.setdefault(layout, objects[0])
+            for name, value in objects[0].items():
+                if type(value) not in (str, int, float, NoneType):
+                    continue
+                if name not in self._fields:
+                    self._fields[name] = FieldSample(is_json=True)
+                if type(value) is str:
+                    texts[name] += filterfalse(self._nulls.__contains__, map(itemgetter(name), objects))
+                elif value is not None:
+                    self._fields[name].number_count += len(objects)
+        for name, own in texts.items():
+            self._fields[name].add(own)
+
+    def read(self, reader: Json | JsonLines, split: Split, bytes_left: int, batch_bytes: int) -> bool:
+        """Add a split's first records, and return whether those were all."""
+        with suppress(InputError):
+            for batch in reader.batches(split, batch_bytes):
+                if bytes_left <= 0:
+                    return False
+                bytes_left -= batch.size_bytes
+                self.add(batch.records)
+            return True
+        return False
+
+    def sample(self, *, is_complete: bool, is_whole: bool) -> JsonSample:
+        for sample in self._fields.values():
+            sample.is_whole = is_whole
+        firsts = list(self._examples.values())
+        return JsonSample(columns_of_rows(firsts, is_complete=is_complete) if firsts else None, self._fields)
 
 
 def sampled_json(
-    files: Sequence[InputSource], reader: Json | JsonLines, *, has_all_files: bool
+    session: Session,
+    files: Sequence[InputSource],
+    on_peers: Sequence[str],
+    reader: Json | JsonLines,
+    nulls: Sequence[str],
 ) -> JsonSample:
-    """Sample the objects of some files. What cannot be read is left to the job."""
-    examples: dict[object, list[Any]] = {}  # the first records of each layout
-    date_gaps: dict[str, GapsAmongDates] = {}
-    read = partial(_note_layouts, reader, examples, date_gaps)
+    """Sample the objects of some files, and of inputs that only peers can open.
+
+    What cannot be read is left to the action.
+    """
+    objects = _Objects(nulls)
     chosen = [*beginnings(files), *further_beginnings(files)]
     unfinished = []
     for beginning in chosen:
-        file = beginning.file
-        if not read(Split(path=file.path, name=file.name), beginning.size_bytes, beginning.batch_bytes):
+        split = Split(path=beginning.file.path, name=beginning.file.name)
+        if not objects.read(reader, split, beginning.size_bytes, beginning.batch_bytes):
             unfinished.append(beginning)
     if isinstance(reader, JsonLines):
         local = (one for one in unfinished if one.file.splittable and not is_remote(one.file.path))
         with suppress(InputError):
             for stretch in stretches([one for one in local if reader.alignment_bytes(one.file.path)]):
-                read(stretch.split, len(stretch.lines), BATCH_BYTES)
+                objects.read(reader, stretch.split, len(stretch.lines), BATCH_BYTES)
+    is_whole = len(chosen) == len(files) and not unfinished and bool(files or on_peers)
+    if on_peers:
+        try:
+            for _, rows in first_rows_on_peers(session, tuple(on_peers), reader, may_skip=True):
+                objects.add(rows)
+                is_whole = is_whole and len(rows) < ROWS_PER_FILE_ON_PEERS
+        except JobError:
+            is_whole = False
     # A complete sample refuses other names. Among many files, programs rely on None for them.
-    is_complete = has_all_files and len(files) <= SAMPLE_FILES and not unfinished
-    firsts = [records[0] for records in examples.values()]
-    columns = columns_of_rows(firsts, is_complete=is_complete) if firsts else None
-    return JsonSample(columns, _first_texts(chain.from_iterable(examples.values())), date_gaps)
+    is_complete = not on_peers and len(files) <= SAMPLE_FILES and not unfinished
+    return objects.sample(is_complete=is_complete, is_whole=is_whole)
 
 
-def _first_texts(records: Iterable[dict[str, Any]]) -> dict[str, list[str]]:
-    texts: defaultdict[str, list[str]] = defaultdict(list)
-    for record in records:
-        for name, value in record.items():
-            if isinstance(value, str) and value and value not in GAPS and len(texts[name]) < DATE_FIELDS:
-                texts[name].append(value)
-    return texts
-
-
-def _note_layouts(
-    reader: Json | JsonLines,
-    examples: dict[object, list[Any]],
-    date_gaps: dict[str, GapsAmongDates],
-    split: Split,
-    bytes_left: int,
-    batch_bytes: int,
-) -> bool:
-    """Add the layouts of a split's first records to `examples`, and return whether those were all."""
-    with suppress(InputError):
-        for batch in reader.batches(split, batch_bytes):
-            if bytes_left <= 0:
-                return False
-            bytes_left -= batch.size_bytes
-            objects = [record for record in batch.records if isinstance(record, dict)]
-            for record in objects:
-                alike = examples.setdefault((*record, *map(type, record.values())), [])
-                if len(alike) < DATE_FIELDS:
-                    alike.append(record)
-            _note_date_gaps(objects, date_gaps)
-        return True
-    return False
-
-
-def _note_date_gaps(objects: Sequence[dict[str, Any]], date_gaps: dict[str, GapsAmongDates]) -> None:
-    """Follow the fields that have had a date in the first objects of some batch."""
-    for record in objects[:DATE_FIELDS]:
-        for name, value in record.items():
-            if type(value) is str and name not in date_gaps and looks_like_date(value):
-                date_gaps[name] = GapsAmongDates()
-    for name, gaps in date_gaps.items():
-        gaps.add(value for record in objects if type(value := record.get(name)) is str)
+def fields_of_dates(
+    files: Sequence[InputSource], reader: Json | JsonLines, sample: Callable[[], JsonSample]
+) -> list[str]:
+    """Return the fields of dates. Few programs need the whole sample, so a glance comes first."""
+    objects = _Objects(())
+    for file in evenly_spaced([file for file in files if file.size_bytes], GLANCED_FILES):
+        objects.read(reader, Split(path=file.path, name=file.name), BATCH_BYTES, BATCH_BYTES)
+    glance = objects.sample(is_complete=False, is_whole=False)
+    # Gaps alone may stand before dates, and before other text they would be no gaps.
+    is_open = (
+        not (one.number_count or one.first) or (one.holds_dates and one.gaps)
+        for one in glance.fields.values()
+    )
+    return (sample() if any(is_open) else glance).dates

@@ -12,6 +12,7 @@ Shell: reads files, and runs jobs.
 
 from __future__ import annotations
 
+import os
 import sys
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -24,6 +25,8 @@ from typing import Any
 from mapreduce.context import task
 from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.chains import Chain
+from mapreduce.interfaces.datasets.logical.row_changes import RowChange
+from mapreduce.interfaces.datasets.sources.column_types import column_readings
 from mapreduce.interfaces.datasets.sources.sample_positions import (
     BATCH_BYTES,
     Beginning,
@@ -43,17 +46,21 @@ from mapreduce.records.columns.plain_rows import MAX_COLUMNS
 from mapreduce.records.inputs.damage import ignoring_damage, is_damage
 from mapreduce.records.inputs.names import is_remote, is_url, shown
 from mapreduce.records.inputs.split_planning import InputSource, expand
+from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Csv
 from mapreduce.records.readers.batches import Batch
+from mapreduce.records.readers.field_samples import FieldSample
 from mapreduce.records.readers.folders import folder_columns
-from mapreduce.records.readers.inference import ColumnSample, NumbersInText
+from mapreduce.records.readers.inference import ColumnSample
 from mapreduce.records.readers.rows import plain_name
 from mapreduce.records.readers.table_rows import RowBatch
 from mapreduce.records.readers.tables import row_batches
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
+    "ROWS_PER_FILE_ON_PEERS",
     "SettledCsv",
+    "first_rows_on_peers",
     "folder_examples",
     "readable_files",
     "settled_csv",
@@ -78,23 +85,24 @@ class SettledCsv:
 
     Attributes:
         reader: It has a type for each column.
-        numbers_in_text: These columns are inferred as text, although most of their fields are numbers.
+        fields: It has the sample of each column whose type is inferred.
         folders: It has an example value for each column that folders name and no header has.
-        dates_in_text: It has an example field for each column that is inferred as text, and holds dates in a
-            format other than ISO's.
         guessed: These columns are floats only because they have no values.
         spaced: This name or text begins with a space, in a file that has one after each delimiter.
+        row_changes: In these ways the rules of columns give other rows than 0.14 did.
     """
 
     reader: Csv
-    numbers_in_text: Mapping[str, NumbersInText] = field(default_factory=dict)
+    fields: Mapping[str, FieldSample] = field(default_factory=dict)
     folders: Mapping[str, str] = field(default_factory=dict)
-    dates_in_text: Mapping[str, str] = field(default_factory=dict)
     guessed: tuple[str, ...] = ()
     spaced: str = ""
+    row_changes: Sequence[RowChange] = ()
 
 
-def settled_csv(session: Session, paths: Sequence[str], reader: Csv, *, finds_delimiter: bool) -> SettledCsv:
+def settled_csv(
+    session: Session, paths: Sequence[str], reader: Csv, *, finds_delimiter: bool, finds_separators: bool
+) -> SettledCsv:
     """Sample files, unless all columns and their types are declared and no folder names one of them.
 
     Raises:
@@ -114,11 +122,13 @@ def settled_csv(session: Session, paths: Sequence[str], reader: Csv, *, finds_de
 
     furthest = _TableSample(reader, is_guess=False)
     try:
-        return filled(furthest).settled()
+        filled(furthest)
     except InputError as error:
         if is_damage(error):
             raise
         problem = error
+    else:
+        return furthest.settled(finds_separators=finds_separators)
     fitting = []
     for delimiter in [one for one in _FOUND_DELIMITERS if finds_delimiter and one != reader.delimiter]:
         guess = _TableSample(replace(reader, delimiter=delimiter), is_guess=True)
@@ -133,7 +143,7 @@ def settled_csv(session: Session, paths: Sequence[str], reader: Csv, *, finds_de
                 problem = InputError(f"{error}; the files before it have delimiter={delimiter!r}")
     if len(fitting) != 1:
         raise problem
-    return fitting[0].settled()
+    return fitting[0].settled(finds_separators=finds_separators)
 
 
 def _folders_name_any(session: Session, paths: Sequence[str], columns: Sequence[str]) -> bool:
@@ -193,6 +203,8 @@ class _TableSample:
         self._folder_columns: dict[str, str] = {}
         self._has_all_rows = True
         self._has_all_headers = True
+        self._is_whole = True  # also of further files, and of those on peers
+        self._is_ours = True
         self._has_long_rows = False
         self._spaced_name = ""
         self._spaced_fields: dict[str, str] = {}  # an example for each column
@@ -224,6 +236,7 @@ class _TableSample:
         # a blank column is text, and a declared one that no file has is None.
         self._has_all_headers = len(first) == len(files)
         self._has_all_rows = self._has_all_headers and not unfinished
+        self._is_whole = len(first) + len(further) == len(files) and not unfinished
         if not skips_rows:
             with suppress(InputError):
                 self._read_stretches(reader, unfinished)
@@ -282,23 +295,10 @@ class _TableSample:
 
     def read_on_peers(self, session: Session, paths: tuple[str, ...]) -> None:
         self._has_all_rows = False
-        step = PlannedStep(
-            mapper=Chain(gives="located", limit=ROWS_PER_FILE_ON_PEERS),
-            reader=_untyped(self._reader),
-            inputs=OwnInputs(paths=paths, split_bytes=_WHOLE_FILE_BYTES, is_sample=True),
-        )
-        job = PlannedJob(steps={"sample": step})
-        try:
-            # A job that skips bad rows maps them one by one, and so cannot stop early.
-            result = session.run(job, on_bad_record="fail")
-        except InputError:
-            if self._is_guess or not _skips_bad_rows(session):
-                raise
-            result = session.run(job)
-        with result:
-            for file_name, located in groupby(result, itemgetter(0)):
-                rows = [row for _, row in located]
-                self._add_rows(self._columns_of(file_name, tuple(rows[0])), rows)
+        reader = _untyped(self._reader)
+        for file_name, rows in first_rows_on_peers(session, paths, reader, may_skip=not self._is_guess):
+            self._add_rows(self._columns_of(file_name, tuple(rows[0])), rows)
+            self._is_whole = self._is_whole and len(rows) < ROWS_PER_FILE_ON_PEERS
 
     def _add_rows(self, columns: Sequence[ColumnSample], rows: Sequence[dict[str, str]]) -> None:
         if not rows:
@@ -315,6 +315,7 @@ class _TableSample:
         if self._is_guess and len(header) == 1:
             raise InputError(f"{shown(file_name)}: {self._reader.delimiter!r} separates nothing")
         self._folder_columns |= folder_examples([file_name])
+        self._is_ours = self._is_ours and is_part(os.path.basename(file_name))
         self._spaced_name = self._spaced_name or _first_if_all_spaced(header[1:]) or ""
         names = self._spellings.of_header(header)
         if names and self._columns and self._columns.keys().isdisjoint(names):
@@ -334,20 +335,24 @@ class _TableSample:
             self._spellings.add(name)
         return [self._columns[name] for name in names]
 
-    def settled(self) -> SettledCsv:
+    def settled(self, *, finds_separators: bool) -> SettledCsv:
         reader = self._reader
         declared = dict(reader.types or {})
         selected = set(reader.columns or ())
         header = tuple(self._columns)
         names = _Spellings(tuple(reader.columns or declared)).of_header(header)
+        columns = dict(zip(names, self._columns.values(), strict=True))
+        readings = column_readings(
+            columns, reader, finds_separators=finds_separators, is_ours=self._is_ours, is_whole=self._is_whole
+        )
         types = {}
         inferred: dict[str, ColumnSample] = {}
-        for name, column in zip(names, self._columns.values(), strict=True):
+        for name, column in columns.items():
             if name in declared:
                 types[name] = declared[name]
             elif not selected or name in selected:
                 # As in pandas: a day without any tip can still be summed.
-                types[name] = float if column.is_blank and self._has_all_rows else column.kind
+                types[name] = float if column.is_blank and self._has_all_rows else readings.kind_of(column)
                 inferred[name] = column
         self._warn_of_doubts(list(inferred.values()))
         in_headers = {*header, *names}
@@ -360,13 +365,14 @@ class _TableSample:
             for name in unseen:
                 warn(f"read_csv: no sampled file has column {name!r}; check its spelling in types=")
         reader = replace(reader, types=types | declared or None, inferred=tuple(inferred), all_columns=header)
-        in_text = {name: found for name, column in inferred.items() if (found := column.numbers_in_text())}
-        dates = {name: column.date_in_text for name, column in inferred.items() if column.date_in_text}
+        samples = {name: column.fields for name, column in inferred.items()}
         guessed = tuple(name for name, column in inferred.items() if column.is_blank and self._has_all_rows)
         # Other types ignore the spaces.
         texts = [own for name, own in zip(names, self._columns, strict=True) if types.get(name) is str]
         spaced = next(filter(None, map(self._spaced_fields.get, texts)), self._spaced_name)
-        return SettledCsv(reader, in_text, folders, dates, guessed, spaced)
+        return SettledCsv(
+            readings.applied_to(reader), samples, folders, guessed, spaced, readings.row_changes()
+        )
 
     def _warn_of_doubts(self, columns: Sequence[ColumnSample]) -> None:
         doubts = list(filter(None, map(self._doubt, columns)))
@@ -378,24 +384,38 @@ class _TableSample:
             )
 
     def _doubt(self, column: ColumnSample) -> str | None:
-        if column.is_empty and not self._has_all_rows:
-            return (
-                f"column {column.name!r} has only gaps in the sampled rows, so it is read as text; "
-                f"declare it, as in types={{{column.name!r}: float}} or str"
-            )
         if delimiter := column.missed_delimiter(is_only_column=len(self._columns) == 1):
             return (
                 f"every sampled field of column {column.name!r} holds {delimiter!r}; if that "
                 f"separates columns, pass delimiter={delimiter!r}, and skip_lines= for a title; "
                 f"if it is text, pass types={{{column.name!r}: str}}"
             )
-        # Spreadsheets write semicolons where the comma is the decimal sign.
-        if self._is_guess and self._reader.delimiter == ";" and (example := column.may_mark_thousands()):
-            return (
-                f"the point of {example!r} in column {column.name!r} is read as a decimal point; if it marks "
-                "thousands, pass decimal=',' and thousands='.'; if not, delimiter=';'"
-            )
         return column.doubt()
+
+
+def first_rows_on_peers(
+    session: Session, paths: tuple[str, ...], reader: Any, *, may_skip: bool
+) -> Iterator[tuple[str, list[Any]]]:
+    """Run a job that samples files, and yield the name and the first rows of each.
+
+    With `may_skip`, it skips bad rows if the session does.
+    """
+    step = PlannedStep(
+        mapper=Chain(gives="located", limit=ROWS_PER_FILE_ON_PEERS),
+        reader=reader,
+        inputs=OwnInputs(paths=paths, split_bytes=_WHOLE_FILE_BYTES, is_sample=True),
+    )
+    job = PlannedJob(steps={"sample": step})
+    try:
+        # A job that skips bad rows maps them one by one, and so cannot stop early.
+        result = session.run(job, on_bad_record="fail")
+    except InputError:
+        if not (may_skip and _skips_bad_rows(session)):
+            raise
+        result = session.run(job)
+    with result:
+        for file_name, located in groupby(result, itemgetter(0)):
+            yield file_name, [row for _, row in located]
 
 
 def _good_and_bad(batch: Batch) -> tuple[list[dict[str, str]], list[InputError]]:
@@ -453,7 +473,17 @@ def _decoding(session: Session) -> dict[str, Any]:
 
 def _untyped(reader: Csv) -> Csv:
     """Return a reader of all fields as they stand in the file."""
-    return replace(reader, columns=None, types=None, nulls=(), decimal=".", thousands="", inferred=None)
+    return replace(
+        reader,
+        columns=None,
+        types=None,
+        nulls=(),
+        decimal=".",
+        thousands="",
+        inferred=None,
+        dates=(),
+        separators=None,
+    )
 
 
 @contextmanager

@@ -23,8 +23,8 @@ from mapreduce.records.inputs.names import is_ring, is_url, shown, without_secre
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.records.outputs.changed_folders import States, digest_of, noted, one_write
+from mapreduce.records.readers.field_samples import FieldSample
 from mapreduce.records.readers.folders import agreed_types, folder_columns, folder_type
-from mapreduce.records.readers.inference import unordered_date
 from mapreduce.system.warning_lines import warn
 
 __all__ = [
@@ -50,8 +50,8 @@ def file_sizes(session: Session, paths: Iterable[str]) -> dict[str, int]:
     return {file.name: file.size_bytes for path in paths for file in _files(session, path)}
 
 
-def dates_in_folders(read: Read, columns: Names) -> dict[str, str]:
-    """Return an example for each of these columns whose folders name dates that sort wrongly as text."""
+def dates_in_folders(read: Read, columns: Names) -> dict[str, FieldSample]:
+    """Return the values of each of these columns that has no declared type, and whose folders name dates."""
     is_parquet = type(read.reader) is readers.Parquet
     declared = getattr(read.reader, "folder_types" if is_parquet else "types", None) or ()
     wanted = [name for name in columns if name not in declared and (is_parquet or name in read.folder_names)]
@@ -61,8 +61,10 @@ def dates_in_folders(read: Read, columns: Names) -> dict[str, str]:
         folders = [folder_columns(file.name) for file in _files_in_folders(current_session(), read)]
     except RingreduceError:  # the action reports it
         return {}
-    examples = {name: unordered_date([text for one in folders if (text := one.get(name))]) for name in wanted}
-    return {name: example for name, example in examples.items() if example}
+    samples = {name: FieldSample(is_whole=True) for name in wanted}
+    for name, sample in samples.items():
+        sample.add(list({text: None for one in folders if (text := one.get(name))}))
+    return {name: sample for name, sample in samples.items() if sample.begins_with_dates}
 
 
 def folders_of_input(session: Session, read: Read) -> States:

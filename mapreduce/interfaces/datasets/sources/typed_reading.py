@@ -5,6 +5,7 @@ Shell: samples files.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import fields, replace
@@ -17,18 +18,26 @@ from mapreduce.interfaces.datasets.api.other_keywords import check_keywords
 from mapreduce.interfaces.datasets.chains import Stage
 from mapreduce.interfaces.datasets.columns.guessed import with_guesses
 from mapreduce.interfaces.datasets.columns.in_folders import FolderColumns
-from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns
+from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns, columns_of
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Read
 from mapreduce.interfaces.datasets.logical.row_changes import RowChange
-from mapreduce.interfaces.datasets.sources.json_sampling import has_lines, is_output_on_ring, sampled_json
+from mapreduce.interfaces.datasets.sources.json_sampling import (
+    JsonSample,
+    fields_of_dates,
+    has_lines,
+    is_output_on_ring,
+    sampled_json,
+)
 from mapreduce.interfaces.datasets.sources.sample_positions import needs_peers
 from mapreduce.interfaces.datasets.sources.sampling import folder_examples, readable_files, settled_csv
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
 from mapreduce.interfaces.datasets.sources.table_files import file_sizes, types_recorded_in
 from mapreduce.interfaces.sessions.remedies import respell_remedies
 from mapreduce.interfaces.sessions.session import current_session
+from mapreduce.records.inputs.names import is_on_peers
 from mapreduce.records.inputs.split_planning import paths_of
+from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Csv, Json, JsonLines, Parquet
 from mapreduce.records.readers.documents import SelectedJson
 from mapreduce.records.readers.folders import agreed_types, folder_type
@@ -40,7 +49,15 @@ from mapreduce.system.warning_lines import warn
 
 __all__ = ["read_csv", "read_json", "read_parquet"]
 
-_SAMPLED_FIELDS = ("all_columns", "inferred", "opens_cut_files", "optional_columns", "sampled_schemas")
+_SAMPLED_FIELDS = (
+    "all_columns",
+    "dates",
+    "inferred",
+    "opens_cut_files",
+    "optional_columns",
+    "sampled_schemas",
+    "separators",
+)
 
 
 def read_csv(
@@ -56,8 +73,9 @@ def read_csv(
     """Return a dataset of the rows of CSV files, as dicts.
 
     This call reads a sample of the files to choose each column's type: int, float, bool or str. Codes such as
-    007 stay text, and a missing value is None. If a later value does not fit its column, the action fails,
-    and names the file and line.
+    007 stay text, and so do dates. A missing value is None. Decimal commas and separators of thousands are
+    found too, unless you name them. If a later value does not fit its column, the action fails, and names the
+    file and line.
 
     >>> rr.items(["code,price", "007,1.5", "008,"], per_task=3).write("prices")
     >>> rr.read_csv("prices").collect()
@@ -82,6 +100,7 @@ def read_csv(
         options["header"] = _column_names(options["header"])
     paths = paths_of(inputs)
     finds_delimiter = "delimiter" not in options
+    finds_separators = options.keys().isdisjoint(("decimal", "thousands"))
     if all(format_ending(path) == ".tsv" for path in paths):
         options.setdefault("delimiter", "\t")
     options.setdefault("empty_rows", True)
@@ -89,15 +108,20 @@ def read_csv(
     reader = replace(reader, nulls=("", *reader.nulls))
     session = current_session()
     with _in_words_of_datasets(uses_read_csv=True):
-        settled = settled_csv(session, paths, reader, finds_delimiter=finds_delimiter)
+        settled = settled_csv(
+            session, paths, reader, finds_delimiter=finds_delimiter, finds_separators=finds_separators
+        )
     if settled.spaced and "skipinitialspace" not in options:
         warn(
             f"read_csv: a space follows each delimiter, and stays part of the text, as in "
             f"{short_repr(settled.spaced)}; to remove it, pass skipinitialspace=True; to keep it, False"
         )
     node = _typed(paths, settled.reader, split_bytes, whole_files)
-    node.numbers_in_text = settled.numbers_in_text
-    node.find_dates = lambda: settled.dates_in_text
+    if typed := columns_of(node):
+        sampled = typed.with_samples(settled.fields)
+        node.find_columns = lambda: sampled
+    if changes := settled.row_changes:
+        node.row_changes += (lambda: changes,)
     is_declared = not settled.folders.keys().isdisjoint([*(reader.columns or ()), *(reader.types or ())])
     if settled.folders:
         recorded = types_recorded_in(session, paths)
@@ -119,6 +143,8 @@ def read_json(
     **options: Any,
 ) -> Dataset[Row]:
     """Return each line of JSON Lines, or each element of a JSON array. Values keep their JSON types.
+
+    Among dates, words for a gap such as "NA" are None, unless you name your own in `nulls`.
 
     >>> rr.items([{"id": 1, "tags": ["new"]}]).write_json("posts")
     >>> rr.read_json("posts", columns=["tags"]).collect()
@@ -151,18 +177,32 @@ def read_json(
             lines = has_lines(session, files, reader)
     decoding = {name: getattr(reader, name) for name in ("encoding", "errors", "max_record_bytes")}
     unselected = JsonLines(**decoding) if lines else Json(**decoding)
-    sample = cache(partial(sampled_json, files, unselected, has_all_files=not on_peers))
-    if lines:
-        node = _typed(paths, reader, split_bytes, whole_files)
-    else:
-        selects = not options.keys().isdisjoint(("columns", "types", "nulls"))
-        node = _typed(paths, SelectedJson(**options) if selects else unselected, split_bytes, whole_files)
-    node.has_optional_fields = reader.columns is None
-    node.find_columns = lambda: _json_columns(reader, sample().columns)
-    node.find_dates = lambda: sample().dates_in_text(reader)
-    node.find_date_gaps = lambda: sample().gaps_among_dates(reader)
-    unopened = file_sizes(session, on_peers) if folder_columns is not False else {}
+    sample = cache(lambda: sampled_json(current_session(), files, on_peers, unselected, reader.nulls))
+    unopened = file_sizes(session, on_peers)
     names = [*(file.name for file in files), *unopened]
+    # What a job has written comes back as it was.
+    is_ours = bool(names) and all(is_part(os.path.basename(name)) for name in names)
+    dates: tuple[str, ...] = ()
+    if "nulls" not in options and not is_ours:
+        found = (
+            sample().dates
+            if unopened or any(map(is_on_peers, on_peers))
+            else fields_of_dates(files, unselected, sample)
+        )
+        dates = tuple(
+            name for name in found if name not in (reader.types or ()) and name in (reader.columns or found)
+        )
+    if lines:
+        node = _typed(paths, replace(reader, dates=dates), split_bytes, whole_files)
+    else:
+        selects = dates or not options.keys().isdisjoint(("columns", "types", "nulls"))
+        node = _typed(
+            paths, SelectedJson(**options, dates=dates) if selects else unselected, split_bytes, whole_files
+        )
+    node.has_optional_fields = reader.columns is None
+    node.find_columns = cache(lambda: _json_columns(reader, sample()))
+    if dates:
+        node.row_changes += (lambda: _gaps_among(dates, sample()),)
     folders = folder_examples(names)
     declared = folders.keys() & {*(reader.columns or ()), *(reader.types or ())}
     is_declared = bool(declared) and not declared <= (sample().columns or Columns({})).types.keys()
@@ -192,14 +232,23 @@ def _in_words_of_datasets(*, uses_read_csv: bool) -> Iterator[None]:
         raise error.with_traceback(None) from None
 
 
-def _json_columns(reader: JsonLines, sample: Columns | None) -> Columns | None:
-    if sample is None and reader.columns is None:
+def _json_columns(reader: JsonLines, sample: JsonSample) -> Columns | None:
+    seen = sample.columns
+    if seen is None and reader.columns is None:
         return None
-    types = dict(sample.types if sample else {})
-    types |= {name: kind.__name__ for name, kind in (reader.types or {}).items()}
+    undeclared = dict(seen.with_samples(sample.fields).types if seen else {})
+    types = undeclared | {name: kind.__name__ for name, kind in (reader.types or {}).items()}
     if reader.columns is not None:
         return Columns({name: types.get(name, UNKNOWN) for name in reader.columns})
-    return Columns(types, is_complete=sample is not None and sample.is_complete)
+    return Columns(types, is_complete=seen is not None and seen.is_complete)
+
+
+def _gaps_among(dates: Sequence[str], sample: JsonSample) -> list[RowChange]:
+    return [
+        RowChange(f"{own.gaps[0]!r} among the dates of field {name!r} is None", "nulls=[]", (name,))
+        for name, own in sample.fields.items()
+        if name in dates and own.gaps
+    ]
 
 
 def read_parquet(

@@ -188,14 +188,6 @@ def test_dates_that_are_not_iso_lead_to_strptime(said: Said) -> None:
     rr.read_csv(name).sort("iso")
     rr.read_csv(name, types={"at": str}).sort("at")
     assert not said()
-    rr.read_csv(name).aggregate({"at": ("max", "at")})
-    assert "compared as text, since only ISO dates are read; convert it in a map" in said()
-
-
-@pytest.mark.parametrize("field", ["Sat Aug 15 1992", "Sun Dec  4 04:47:44 2005", '"Mon, 5 Jan 2026 08:15"'])
-def test_dates_that_begin_with_their_weekday_get_that_warning_too(field: str, said: Said) -> None:
-    rr.read_csv(saved(f"n,at\n1,{field}\n")).sort("at")
-    assert "holds dates such as" in said()
 
 
 @pytest.mark.slow
@@ -210,12 +202,3 @@ def test_peers_find_the_columns_of_parquet_files_on_the_ring(shared_ring: Any) -
         assert rr.read_parquet("ring:trips/2025.parquet").collect() == [{"id": 1}]
         assert len(session.reports) == 4
         assert rr.read_parquet("ring:trips", columns=["id"], where=[("fee", ">", 1)]).collect() == [{"id": 2}]
-
-
-@pytest.mark.parametrize("text", ['{"at": "3/5/2026"}\n{"at": ""}\n', '[{"at": null}, {"at": "3/5/2026"}]'])
-def test_dates_in_json_are_not_compared_as_text_in_silence(text: str, said: Said) -> None:
-    Path("paid.json").write_text(text)
-    rr.read_json("paid.json", types={"at": str}).aggregate({"last": ("max", "at")})
-    assert not said()
-    rr.read_json("paid.json").aggregate({"last": ("max", "at")})
-    assert "dates such as '3/5/2026', which are compared as text" in said()

@@ -1,8 +1,10 @@
-"""Numbers are never compared as text without a word, and an option is never half understood."""
+"""Numbers are never compared as text unasked, and an option is never half understood."""
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -34,49 +36,97 @@ def test_extremes_of_numbers_that_a_code_keeps_text_go_by_value(fields: tuple[st
         assert picked.aggregate(EXTREMES).collect() == [{"least": fields[0], "most": fields[2]}]
         assert picked.top(9, "n").collect() == [{"id": at, "n": fields[at]} for at in (2, 1, 0)]
     assert rows.filter(lambda _: False).aggregate(EXTREMES).collect() == [{"least": None, "most": None}]
-    assert said().count("types={'n': float}") == 1
+    assert [row["id"] for row in rows.sort("N")] == [3, 4, 0, 1, 2]
+    assert not said()
 
 
 @pytest.mark.parametrize(
     "fields",
-    [("$9.00", "$100.00"), ("9%", "10%"), ("1,500", "900"), ("9", "10", "100", "-", "?"), ("(9)", "10")],
+    [
+        ("$9.00", "$100.00"),
+        ("9%", "10%"),
+        ("1,5", "900"),
+        ("9", "10", "100", "-", "?"),
+        ("9", "10", "NAN"),
+        ("(9)", "10"),
+        ("\u22125", "10"),
+        ("9 kg", "12 kg"),
+        ("1.234.567", "900"),
+        (*map(str, range(5, 105)), *(f"<{limit}" for limit in range(20))),
+    ],
 )
-def test_other_spellings_of_numbers_are_compared_as_text_with_a_warning(
-    fields: tuple[str, ...], said: Said
-) -> None:
-    assert column(*fields).aggregate(EXTREMES).collect() == [{"least": min(fields), "most": max(fields)}]
-    assert "compared as text" in said()
+def test_other_spellings_of_numbers_are_read_but_not_compared(fields: tuple[str, ...]) -> None:
+    rows = column(*fields)
+    for compare in (rows.sort, rows.select("n").max, partial(rows.top, 1)):
+        with pytest.raises(rr.JobDefinitionError, match=r"'n' holds numbers.* types=\{'n': str\}"):
+            compare("n")
+    with pytest.raises(rr.JobDefinitionError, match="'n' holds numbers, but is text because of"):
+        rows.sum("n")
 
 
 @pytest.mark.parametrize(
     "compare",
     [
-        lambda rows: rows.sort("N"),
-        lambda rows: rows.map(lambda row: {"m": row["n"]}).top(1, "m"),
-        lambda rows: rows.map(lambda row: {"m": row["n"]}).sort("m"),
-        lambda rows: rows.join(rows.select("id"), "id").aggregate(EXTREMES),
+        lambda rows: rows.map(dict).max("n"),
+        lambda rows: rows.map(lambda row: {"m": row["n"]}).top(1, "m").collect(),
+        lambda rows: rows.map(lambda row: row["n"]).filter(str.isdigit).sort().collect(),
+        lambda rows: rows.join(rows, "id").max("n_right"),
+        lambda rows: rows.union(rows).aggregate({"rows": "count"}, by="n").sort("n"),
     ],
 )
-def test_a_sort_and_a_comparison_behind_a_function_warn(compare: Any, said: Said) -> None:
-    compare(column("09", "100")).collect()
-    assert "compared as text" in said()
+def test_they_are_refused_behind_whatever_leaves_them_as_they_are(compare: Any) -> None:
+    with pytest.raises(rr.JobDefinitionError, match=r"types=\{'n(_right)?': str\}"):
+        compare(column("9", "100", "-"))
 
 
-def test_declared_text_codes_of_one_width_and_converted_numbers_get_no_warning(said: Said) -> None:
+def test_what_a_function_has_converted_or_made_is_compared_as_it_is() -> None:
+    rows = column("1", "100", "-")
+    assert rows.map(lambda row: {"n": row["n"].replace("-", "").zfill(3)}).max("n") == "100"
+    assert rows.map(lambda row: {"n": len(row["n"])}).max("n") == 3
+    assert rows.map(lambda row: str(row["id"])).max() == "2"
+
+
+def test_codes_among_numbers_go_by_value_behind_a_function_and_a_join() -> None:
+    rows = column("09", "100", "25")
+    assert rows.map(dict).max("n") == rows.join(rows.select("id"), "id").max("n") == "100"
+    with pytest.raises(rr.JobDefinitionError, match="a function has renamed it"):
+        rows.map(lambda row: {"m": row["n"]}).max("m")
+
+
+@pytest.mark.parametrize("values", [["9.5", "100"], [9, "100", 7], [9, "NA", 7]])
+def test_numbers_in_the_quotes_of_json_are_not_compared(values: list[Any]) -> None:
+    Path("a.jsonl").write_text("".join(json.dumps({"n": value}) + "\n" for value in values))
+    for rows in (rr.read_json("a.jsonl"), rr.read_json("a.jsonl").map(dict)):
+        with pytest.raises(rr.JobDefinitionError, match=r"types=\{'n': float\}"):
+            rows.sort("n").collect()
+
+
+def test_two_spellings_of_one_float_are_no_key_unless_the_column_is_declared() -> None:
+    rows = column("3.1", "3.10", "3.9")
+    uses = (
+        rows.distinct,
+        rows.group_by,
+        partial(rows.join, rows),
+        partial(rows.aggregate, {"rows": "count"}),
+    )
+    for use in (*uses, rows.map(dict).distinct):
+        with pytest.raises(rr.JobDefinitionError, match=r"3\.1 and 3\.10 would be one key"):
+            use("n")
+    assert rows.max("n") == 3.9
+    with pytest.raises(rr.JobDefinitionError, match="12e3"):
+        column("12e3", "12000").distinct("n")
+    assert column("3.1", "3.10", types={"n": float}).distinct("n").count() == 1
+    assert column("10", "10.0", "10.50").distinct("n").count() == 2
+
+
+def test_declared_text_codes_of_one_width_and_converted_numbers_are_compared(said: Said) -> None:
     assert column("09", "100", "25", types={"n": str}).top(1, "n").collect() == [{"id": 2, "n": "25"}]
     assert column("01067", "10115").top(1, "n").collect() == [{"id": 1, "n": "10115"}]
+    assert column("01067", "10115", "NA").max("n") == "10115"
+    assert column("0306406152", "080442957X", "0140449132").max("n") == "080442957X"
     assert column("Alien", "1941", "Up").top(1, "n").collect() == [{"id": 2, "n": "Up"}]
     assert column("09", "100").map(lambda row: {"n": int(row["n"])}).top(1, "n").collect() == [{"n": 100}]
-    assert not said()
-
-
-def test_many_different_words_among_more_numbers_do_not_end_the_warning(said: Said) -> None:
-    bounds = [f"<{limit}" for limit in range(20)]
-    column(*map(str, range(100, 200)), *bounds).top(1, "n").collect()
-    column("9", *bounds).top(1, "n").collect()
-    assert not said()
-    column(*map(str, range(5, 105)), *bounds).top(1, "n").collect()
-    assert "compared as text, so '9' is greater than '100'; for numbers, convert it in a map" in said()
+    assert "compar" not in said()
 
 
 def test_a_small_file_is_sampled_whole(said: Said) -> None:
@@ -99,22 +149,6 @@ def test_top_by_value_keeps_the_types_of_a_table() -> None:
     best = rr.read_csv("a.csv").top(1, "n").to_arrow()
     assert best.to_pylist() == [{"n": "100", "tip": None}]
     assert str(best["tip"].type) == "double"
-
-
-@pytest.mark.parametrize(
-    ("field", "options"),
-    [
-        ("1,500", "thousands=',' or decimal=','"),
-        ("\u221220", "convert it in a map"),
-        ("20-", "convert it in a map"),
-        ("12 kg", "convert it in a map"),
-        ("1,234.5", "thousands=',';"),
-        ("1.234,5", "decimal=',' and thousands='.'"),
-    ],
-)
-def test_the_warning_names_the_signs_that_a_number_has(field: str, options: str, said: Said) -> None:
-    column(field)
-    assert options in said()
 
 
 @pytest.mark.parametrize("key", [["shop", "n"], lambda row: (row["shop"], row["n"])])

@@ -41,11 +41,6 @@ def test_an_ambiguous_delimiter_is_refused_with_its_option(text: str) -> None:
         rr.read_csv(saved("a.csv", text))
 
 
-def test_a_point_that_may_mark_thousands_beside_found_semicolons_gets_a_warning(said: Said) -> None:
-    rr.read_csv(saved("a.csv", "a;b\n1.234;1.5\n20;1.234\n"))
-    assert [line.count("column 'a'") for line in said().splitlines()] == [1]
-
-
 def test_commas_are_found_in_a_file_named_tsv() -> None:
     assert rr.read_csv(saved("a.tsv", "a,b\nx,1\n")).collect() == [{"a": "x", "b": 1}]
 

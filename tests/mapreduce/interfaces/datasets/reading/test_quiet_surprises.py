@@ -1,11 +1,8 @@
-"""Gap words among dates, and spaces after delimiters, stay in the rows and get a warning with the option."""
+"""Spaces after delimiters stay in the rows and get a warning with the option."""
 
 from __future__ import annotations
 
-import json
-import re
 from collections.abc import Callable, Iterator
-from datetime import date, timedelta
 from pathlib import Path
 from typing import Any
 
@@ -13,7 +10,6 @@ import pytest
 import ringreduce as rr
 
 Read = Callable[..., tuple[list[Any], str]]
-DAYS = [str(date(2024, 1, 1) + timedelta(days)) for days in range(5000)]
 
 
 @pytest.fixture
@@ -25,65 +21,6 @@ def read(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Read]:
 
     with rr.session(inline=True):
         yield rows_and_warnings
-
-
-def with_days(*days: str) -> str:
-    return "id,day\n" + "".join(f"{number},{day}\n" for number, day in enumerate(days))
-
-
-@pytest.mark.parametrize("gap", ["NA", "\\N", "NULL", "NaT", "-", "unknown", " NA"])
-@pytest.mark.parametrize(
-    "day", ["2024-01-05", "2024-01-05 10:30:00", "2024-01-05T10:30:00.5+01:00", "2024/01/05", "05.01.2024"]
-)
-def test_a_gap_word_among_dates_stays_and_the_advised_option_removes_it(
-    read: Read, gap: str, day: str
-) -> None:
-    text = with_days(day, gap, day, "")
-    rows, warnings = read(text)
-    assert [row["day"] for row in rows] == [day, gap, day, None]
-    (advised,) = re.findall(r"column 'day' holds dates .* pass nulls=(\[.*\]);", warnings)
-    rows, warnings = read(text, nulls=eval(advised))
-    assert ([row["day"] for row in rows], warnings) == ([day, None, day, None], "")
-
-
-@pytest.mark.parametrize("days", [[*DAYS, "NA"], ["NA"] * 5000 + DAYS[:1], ["NULL", *DAYS[:30], "NA"]])
-def test_one_gap_or_one_date_is_enough(read: Read, days: list[str]) -> None:
-    assert "'NA']" in read(with_days(*days))[1]
-
-
-def test_the_advice_repeats_the_nulls_that_were_given(read: Read) -> None:
-    assert "nulls=['?', 'NA']" in read(with_days(*DAYS[:2], "?", "NA"), nulls=["?"])[1]
-
-
-@pytest.mark.parametrize(
-    ("days", "options"),
-    [
-        ([*DAYS[:3], ""], {}),
-        (["NO", "NA", "PE"], {}),
-        ([DAYS[0], "soon", "never"], {}),
-        ([*DAYS[:3], "2024-05"], {}),
-        ([*DAYS[:50], *"abcdefghi"], {}),
-        ([*DAYS[:3], "NA"], {"types": {"day": str}}),
-        ([*DAYS[:3], "NA"], {"types": {"day": date}}),
-        ([*DAYS[:3], "NA"], {"columns": ["id"]}),
-    ],
-)
-def test_other_text_and_declared_columns_get_no_warning(read: Read, days: list[str], options: Any) -> None:
-    assert read(with_days(*days), **options)[1] == ""
-
-
-@pytest.mark.parametrize(
-    ("options", "latest", "warns"),
-    [({}, "NA", True), ({"nulls": ["NA"]}, DAYS[99], False), ({"types": {"day": str}}, "NA", False)],
-)
-def test_json_warns_when_such_a_field_is_compared(
-    options: dict[str, Any], latest: str, warns: bool, tmp_path: Path, capfd: pytest.CaptureFixture[str]
-) -> None:
-    path = tmp_path / "days.jsonl"
-    path.write_text("".join(json.dumps({"day": day}) + "\n" for day in [*DAYS[:100], None, "NA"]))
-    with rr.session(inline=True):
-        assert rr.read_json(path, **options).top(1, "day").collect() == [{"day": latest}]
-    assert ("nulls=['NA']" in capfd.readouterr().err) == warns
 
 
 @pytest.mark.parametrize("sign", ",;\t|")

@@ -8,32 +8,22 @@ from typing import Any
 import pytest
 import ringreduce as rr
 
-from mapreduce.system.warning_lines import forget_warnings
-
 pytestmark = pytest.mark.usefixtures("inline")
 
 
 @pytest.mark.parametrize(
     ("form", "option"), [("parquet", "folder_types"), ("csv", "types"), ("json", "types")]
 )
-def test_comparing_the_text_dates_of_folders_warns(form: str, option: str, capfd: Any) -> None:
-    rows = rr.items([{"day": day, "n": 1} for day in ("3/5/2026", "12/5/2026", None)])
-    getattr(rows, f"write_{form}")("out", partition_by="day")
+def test_the_dates_of_folders_compare_by_value_unless_they_are_ambiguous(form: str, option: str) -> None:
+    for path, days in (("clear", ("3/5/2026", "12/25/2026")), ("open", ("3/5/2026", "12/1/2026"))):
+        rows = rr.items([{"day": day, "n": 1} for day in (*days, None)])
+        getattr(rows, f"write_{form}")(path, partition_by="day")
     read = getattr(rr, f"read_{form}")
-    forget_warnings()
-    read("out", **{option: {"day": str}}).sort("day")
-    read("out").map(dict).sort("day")
-    read("out").sort("n")
-    assert "holds dates" not in capfd.readouterr().err
-    for table in (
-        read("out"),
-        read("out").filter(bool),
-        read("out").select("day"),
-        read("out").aggregate({"n": "count"}, by="day"),
-    ):
-        forget_warnings()
-        table.aggregate({"last": ("max", "day")})
-        assert f"strptime; for text, pass {option}={{'day': str}}" in capfd.readouterr().err
+    assert read("clear").max("day") == "12/25/2026"
+    assert read("open", **{option: {"day": str}}).max("day") == "3/5/2026"
+    for table in (read("open"), read("open").select("day"), read("open").map(dict)):
+        with pytest.raises(rr.JobDefinitionError, match=f"strptime; .* pass {option}={{'day': str}}"):
+            table.max("day")
 
 
 @pytest.mark.parametrize(("space", "more"), [("", {}), (" ", {"skipinitialspace": True})])

@@ -1,0 +1,90 @@
+"""A column's numbers have the one reading that fits the sample."""
+
+from __future__ import annotations
+
+import random
+from decimal import Decimal
+from pathlib import Path
+from typing import Any
+
+import pytest
+import ringreduce as rr
+
+from mapreduce.records.columns import has_arrow
+
+
+def read(text: str, **options: Any) -> rr.Dataset[Any]:
+    Path("a.csv").write_text(text, encoding="utf-8")
+    return rr.read_csv("a.csv", **options)
+
+
+def values(rows: rr.Dataset[Any]) -> list[Any]:
+    found = rows.collect()
+    if has_arrow():
+        assert rows.to_arrow().to_pylist() == found
+    return [row["n"] for row in found]
+
+
+@pytest.mark.parametrize(
+    ("delimiter", "decimal", "thousands"),
+    [(",", ".", ","), (";", ",", ""), (";", ",", "."), (";", ",", "\xa0"), (";", ".", "'"), ("\t", ",", " ")],
+)
+def test_numbers_come_back_however_a_spreadsheet_has_written_them(
+    delimiter: str, decimal: str, thousands: str
+) -> None:
+    draw = random.Random(1)
+    numbers = [round(draw.uniform(-1, 1) * 10 ** draw.randrange(9), 2) for _ in range(50)]
+    signs = str.maketrans({",": thousands, ".": decimal})
+    fields = [f"{number:,.2f}".translate(signs) for number in numbers]
+    for gaps in ([""], ["", "NA"]):
+        lines = [f'{at}{delimiter}"{field}"\n' for at, field in enumerate([*fields, *gaps])]
+        assert values(read(f"id{delimiter}n\n" + "".join(lines))) == [*numbers, *[None] * len(gaps)]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ('n,m\n"1,250",x\n', 1250),
+        ('n,m\n"1,25",x\n', "1,25"),
+        ('n,m\n1.234,"9,5"\n', 1.234),
+        ("n;m\n1,250;x\n", "1,250"),
+        ("n;m\n1,250;9,5\n", 1.25),
+        ("n;m\n1,250;9.5\n", 1250),
+        ("n;m\n0,250;x\n", 0.25),
+        ("n;m\n1.234;9,5\n", 1234),
+        ("n;m\n1.234;9.5\n", 1.234),
+        ("n;m\n0.234;x\n", 0.234),
+        ("n\tm\n1.234\tx\n", 1.234),
+        ("n;m\n1.234.567;x\n", "1.234.567"),
+        ("n;m\n1.234.567;9,5\n", 1234567),
+        ("n;m\n987 654 321;9,5\n", "987 654 321"),
+        ("n;m\n01,5;9,5\n", "01,5"),
+    ],
+)
+def test_the_delimiter_and_the_other_columns_decide_between_two_readings(text: str, expected: Any) -> None:
+    (row,) = read(text)
+    assert (row["n"], type(row["n"])) == (expected, type(expected))
+
+
+@pytest.mark.parametrize("options", [{}, {"delimiter": ";"}, {"types": {"n": float}}])
+def test_a_point_between_semicolons_that_nothing_decides_is_refused(options: dict[str, Any]) -> None:
+    with pytest.raises(rr.InputError, match=r"'1\.234' in column 'n' is ambiguous.* decimal="):
+        read("id;n\n1;1.234\n2;900\n", **options)
+
+
+def test_options_settle_what_is_ambiguous_and_keep_text() -> None:
+    text = "id;n\n1;1.234\n2;900\n"
+    assert values(read(text, decimal=".")) == [1.234, 900]
+    assert values(read(text, decimal=",", thousands=".")) == [1234, 900]
+    assert read(text, columns=["id"]).count() == 2
+    assert (
+        values(read("id;n\n1;9,5\n", decimal="."))
+        == values(read("id;n\n1;9,5\n", types={"n": str}))
+        == ["9,5"]
+    )
+
+
+def test_a_declared_number_and_another_spelling_of_its_name_get_the_separators_too() -> None:
+    text = "id;Unit Price\n1;9,5\n2;1.000,25\n"
+    assert read(text).sum("unit_price") == 1009.75
+    assert read(text, types={"unit_price": Decimal}).sum("unit_price") == Decimal("1009.75")
