@@ -54,6 +54,7 @@ class FieldSample:
         is_whole: No row was left out.
         is_json: The texts are quoted in their file.
         number_count: So many values are numbers of JSON, and not among the texts.
+        has_nulls: Some rows have no text for it, because they lack it, or have null or a word of `nulls=`.
         nulls_gaps: The reader makes None of the words for a gap.
         decimal, thousands: The reader takes these signs for separators in numbers.
     """
@@ -61,6 +62,7 @@ class FieldSample:
     is_whole: bool = False
     is_json: bool = False
     number_count: int = 0
+    has_nulls: bool = False
     nulls_gaps: bool = False
     decimal: str = "."
     thousands: str = ""
@@ -116,6 +118,11 @@ class FieldSample:
         """The words for a gap that it has. An empty field of CSV is none, since it is None anyway."""
         words = (shape for shape in self._all_shapes if shape not in self.shapes)
         return [word for word in words if word or self.is_json]
+
+    @property
+    def is_full(self) -> bool:
+        """Whether every row has a value."""
+        return not self.has_nulls and len(self.shapes) == len(self._all_shapes)
 
     @property
     def begins_with_dates(self) -> bool:

@@ -186,7 +186,8 @@ class ColumnSample:
         """Take some fields into account."""
         self._delimiters = [sign for sign in self._delimiters if all(map(_DELIMITED[sign].search, texts))]
         if any(self.reader.nulls):
-            texts = [text for text in texts if text not in self.reader.nulls]
+            given, texts = texts, [text for text in texts if text not in self.reader.nulls]
+            self.fields.has_nulls |= len(texts) < len(given)
         lines = self.fields.add(texts)
         if str in self._kinds:
             return

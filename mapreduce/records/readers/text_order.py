@@ -82,11 +82,15 @@ class Dates:
 
 @dataclass(frozen=True, slots=True)
 class AsText:
-    """The order of text is right for fields that match `pattern`, which `re` and Arrow both read."""
+    """The order of text is right for fields that match `pattern`, which `re` and Arrow both read.
+
+    With `is_full`, the sample has no gaps that a function could fill with a word.
+    """
 
     example: str
     pattern: str
     are_dates: bool
+    is_full: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -242,7 +246,7 @@ def _order_of_dates(
 ) -> Order:
     fields = list(dict.fromkeys(_fields(samples)))
     if not has_gaps and (pattern := _pattern_in_order(fields, shapes, is_whole=is_whole)):
-        return AsText(fields[0], pattern, are_dates=True)
+        return AsText(fields[0], pattern, are_dates=True, is_full=all(sample.is_full for sample in samples))
     unconverted = _some(shape for shape in shapes if not has_year_first(shape)) or _some(shapes[1:])
 
     def refused(problem: str, *examples: str, remedy: str = _PARSE) -> Refused:

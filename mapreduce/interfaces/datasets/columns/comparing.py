@@ -89,9 +89,11 @@ class Comparison:
 
     def _check_text(self, text: str, order: AsText) -> None:
         if re.fullmatch(order.pattern, text):
-            return
-        if self.is_as_read or (looks_like_date(text) and not has_year_first(text)):
+            self._see(text, fits=True)
+        elif self.is_as_read or (looks_like_date(text) and not has_year_first(text)):
             raise self._unlike(text, order.example)
+        elif order.is_full and not any(map(str.isdigit, text)):
+            self._see(text, fits=False)
 
     def _check_unseen(self, text: str, order: Unseen) -> None:
         is_date = looks_like_date(text)
@@ -127,7 +129,7 @@ class Comparison:
         if not (pa.types.is_string(column.type) or pa.types.is_large_string(column.type)):
             if not (self.is_as_read and self.has_keys):
                 return column
-        elif isinstance(self.order, AsText):
+        elif isinstance(self.order, AsText) and self.is_as_read:
             fits = compute().match_substring_regex(column, rf"\A(?:{self.order.pattern})\z")
             if compute().all(fits, min_count=0).as_py():
                 return column

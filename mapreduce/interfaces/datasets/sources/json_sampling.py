@@ -23,7 +23,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum, auto
@@ -166,6 +166,8 @@ class _Objects:
         self._nulls = frozenset(nulls)
         self._examples: dict[tuple[object, ...], dict[str, Any]] = {}  # the first record of each layout
         self._fields: dict[str, FieldSample] = {}
+        self._count = 0
+        self._text_counts: Counter[str] = Counter()
 
     def add(self, records: Iterable[Any]) -> None:
         alike: defaultdict[tuple[object, ...], list[dict[str, Any]]] = defaultdict(list)
@@ -175,6 +177,7 @@ class _Objects:
         texts: defaultdict[str, list[str]] = defaultdict(list)
         for layout, objects in alike.items():
             self._examples.setdefault(layout, objects[0])
+            self._count += len(objects)
             for name, value in objects[0].items():
                 if type(value) not in (str, int, float, NoneType):
                     continue
@@ -186,6 +189,7 @@ class _Objects:
                     self._fields[name].number_count += len(objects)
         for name, own in texts.items():
             self._fields[name].add(own)
+            self._text_counts[name] += len(own)
 
     def read(self, reader: Json | JsonLines, split: Split, bytes_left: int, batch_bytes: int) -> bool:
         """Add a split's first records, and return whether those were all."""
@@ -199,8 +203,9 @@ class _Objects:
         return False
 
     def sample(self, *, is_complete: bool, is_whole: bool) -> JsonSample:
-        for sample in self._fields.values():
+        for name, sample in self._fields.items():
             sample.is_whole = is_whole
+            sample.has_nulls = self._text_counts[name] < self._count
         firsts = list(self._examples.values())
         return JsonSample(columns_of_rows(firsts, is_complete=is_complete) if firsts else None, self._fields)
 

@@ -80,7 +80,7 @@ def test_a_late_gap_among_dates_is_none(form: str) -> None:
     ("usual", "last", "form"),
     [
         ("2026-01-05", "31/01/2025", "csv"),
-        ("2026-01-05", "31/01/2025", "json"),
+        ("2026-01-05", "unknown", "json"),
         ("31/01/2026", "01/31/2026", "csv"),
         ("31/01/2026", "unknown", "csv"),
         ("", "9.5", "csv"),
