@@ -32,7 +32,7 @@ from typing import Any
 from mapreduce.errors import BadKey, BadValue
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import normal_key, order_key
-from mapreduce.records.values.kinds import HELD, PLAIN_KINDS, kind_of, plain_dict
+from mapreduce.records.values.kinds import HELD, PLAIN_KINDS, base_kind_of, plain_dict
 from mapreduce.system.sharing.translation import as_on_client
 
 __all__ = ["json_of", "plain_of", "text_of"]
@@ -110,12 +110,10 @@ def plain_of(value: Any) -> Any:
     if hasattr(type(value), "model_dump"):
         return value.model_dump()
     try:
-        kind = kind_of(type(value))
+        kind = base_kind_of(type(value))
     except BadValue:
         raise TypeError(f"a {type(value).__qualname__} has no form in the output") from None
     match kind.name:
-        case "pickle" if type(value).__module__ != "numpy":
-            raise TypeError(f"a {type(value).__qualname__} has no form in the output")
         case "enum":
             for base, value_of in HELD:
                 if isinstance(value, base):
@@ -142,8 +140,10 @@ def plain_of(value: Any) -> Any:
             return str(value)
         case "Decimal":
             return value
-        case "numpy scalar" | "numpy array" | "pickle":
+        case "numpy scalar" | "numpy array":
             return _of_numpy(value)
+        case "masked array":
+            return value.tolist()
     plain = kind.apart(value)
     return plain if type(plain) is not tuple else list(plain)
 
@@ -184,7 +184,8 @@ def _duration(delta: Any) -> str:
     delta = abs(delta)
     minutes, seconds = divmod(delta.seconds, 60)
     hours, minutes = divmod(minutes, 60)
-    fraction = f".{delta.microseconds:06d}".rstrip("0") if delta.microseconds else ""
+    nanoseconds = delta.microseconds * 1000 + getattr(delta, "nanoseconds", 0)
+    fraction = f".{nanoseconds:09d}".rstrip("0") if nanoseconds else ""
     parts = [f"{count}{unit}" for count, unit in ((hours, "H"), (minutes, "M")) if count]
     if seconds or fraction:
         parts.append(f"{seconds}{fraction}S")

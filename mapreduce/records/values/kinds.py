@@ -9,7 +9,8 @@ So a copy is what a value would be after its way to another process, by construc
 whether its values have travelled.
 
 Types that have no code of their own travel as the plain type that they stand for: a `Word(str)` is a string,
-a bytearray is bytes.
+a bytearray is bytes. A subclass that replaces a method of its base would compute something else there, so it
+travels as a pickle, or is refused.
 
 Kinds are found by the names in a type's method resolution order, so nothing is imported to look at a value.
 """
@@ -32,6 +33,7 @@ __all__ = [
     "PLAIN_KINDS",
     "Kind",
     "OtherRow",
+    "base_kind_of",
     "built",
     "forget_kinds",
     "is_standard_time",
@@ -70,21 +72,37 @@ class Kind(NamedTuple):
         code: It identifies the msgpack extension. With 0, `apart` returns a plain value that is sent instead.
         apart: It turns a value into its content.
         is_atom: The type's values are immutable, and are decoded unchanged.
+        loss: It says why the type cannot travel as this kind, and what to do.
     """
 
     name: str
     code: int
     apart: Callable[[Any], Any]
     is_atom: bool = False
+    loss: str = ""
 
 
 _module = cache(__import__)  # a job without dates should not wait for their imports
 _kinds: dict[type, Kind] = {}
+_base_kinds: dict[type, Kind] = {}
 _without_kind: set[type] = set()
 _PICKLE: Final = Kind("pickle", pickled.CODE, pickled.pickle_of)
-# A subclass loses nothing that matters with the classes of these modules, or with these attributes.
-_MILD: Final = ("mapreduce.records.readers.rows", "typing", "enum", "abc", "collections.abc")
-_OF_ANY_CLASS: Final = {*dir(object), "__module__", "__dict__", "__slots__"} - {"__str__", "__eq__", "__lt__"}
+# The methods of these modules and classes answer as those of their bases do.
+_MILD: Final = frozenset(
+    {"mapreduce", "typing", "abc", "collections.abc", "bs4", "freezegun"}
+    | {"numpy.memmap", "numpy.rec.recarray", "numpy.recarray", "torch.Size"}
+)
+# These attributes make, copy or describe an object. No later result depends on them.
+_HARMLESS: Final = frozenset(
+    {"__new__", "__init__", "__init_subclass__", "__class_getitem__", "__subclasshook__", "__class__"}
+    | {"__module__", "__doc__", "__dict__", "__slots__", "__weakref__", "__annotations__"}
+    | {"__firstlineno__", "__static_attributes__", "__abstractmethods__", "__dir__", "__sizeof__", "__repr__"}
+    | {"__reduce__", "__reduce_ex__", "__getstate__", "__setstate__", "__getnewargs__", "__hash__"}
+    | {"__copy__", "__deepcopy__", "copy", "__getattribute__", "__setattr__", "__delattr__"}
+    | {"__array_finalize__", "__array_priority__", "__array_wrap__"}
+)
+# No base has these, but it would go on without them in silence.
+_SILENTLY_MISSED: Final = ("__missing__", "nanosecond")
 
 
 def kind_of(value_type: type) -> Kind:
@@ -95,27 +113,35 @@ def kind_of(value_type: type) -> Kind:
     """
     found = _kinds.get(value_type)
     if found is None:
-        # As a plain array, a matrix would multiply element by element.
-        is_matrix = full_name(value_type) == "numpy.matrix"
-        if (is_matrix or value_type in _without_kind) and pickled.is_pickling():
+        if value_type in _without_kind and pickled.is_pickling():
             return _PICKLE
-        if is_matrix:
-            return _classified(value_type)
         try:
-            found = _kinds[value_type] = _classified(value_type)
+            found = base_kind_of(value_type)
+            if found.loss:
+                raise BadValue(found.loss)
         except BadValue:
             if not pickled.is_pickling():
                 raise
             _without_kind.add(value_type)
             return _PICKLE
+        _kinds[value_type] = found
         if found.is_atom:
             ATOMS.add(value_type)
+    return found
+
+
+def base_kind_of(value_type: type) -> Kind:
+    """Like `kind_of`, for an output, which has no use for methods: a subclass counts as its base."""
+    found = _base_kinds.get(value_type)
+    if found is None:
+        found = _base_kinds[value_type] = _classified(value_type)
     return found
 
 
 def forget_kinds() -> None:
     """Let go of the classes that `kind_of` has met."""
     _kinds.clear()
+    _base_kinds.clear()
     _without_kind.clear()
 
 
@@ -126,11 +152,10 @@ def _classified(value_type: type) -> Kind:
     if "enum.Enum" in bases and (kind := named.enum_kind(value_type)):
         return kind
     if "numpy.generic" in bases or "numpy.ndarray" in bases:
-        return numpy_values.kind_of_numpy(value_type)
+        base, kind = numpy_values.kind_of_numpy(value_type)
+        return _of_subclass(value_type, base, kind)
     if issubclass(value_type, tuple):
-        return named.namedtuple_kind(value_type) or Kind(
-            "tuple", 0, lambda value: tuple(tuple.__iter__(value))
-        )
+        return named.namedtuple_kind(value_type) or _of_subclass(value_type, tuple, _TUPLE)
     for base, value_of in HELD:
         if issubclass(value_type, base):
             return _of_subclass(value_type, base, Kind(base.__name__, 0, value_of))
@@ -141,29 +166,39 @@ def _classified(value_type: type) -> Kind:
         raise BadValue("pandas.NaT cannot be sent: yield None for a missing time")
     for name, kind in _BY_NAME.items():
         if name in bases:
-            # A subclass, as pandas.Timestamp is one of datetime, travels as what it is based on.
-            return kind if value_type is bases[name] else kind._replace(is_atom=False)
+            if value_type is bases[name]:
+                return kind
+            return _of_subclass(value_type, bases[name], kind._replace(is_atom=False))
     if hasattr(value_type, "__dataclass_fields__"):
         return named.dataclass_kind(value_type)
-    name = full_name(value_type)
-    article = "an" if name[0].lower() in "aeiou" else "a"
     raise BadValue(
-        f"{article} {name} cannot be sent: yield {_instead_of(value_type)} "
+        f"{_with_article(value_type)} cannot be sent: yield {_instead_of(value_type)} "
         "(docs/jobs/types.md lists all types)"
     )
 
 
 def _of_subclass(value_type: type, base: type, kind: Kind) -> Kind:
-    """Have a dataset warn of lost methods that the base answers in its own way. Others fail when used."""
-    own = (one for one in value_type.__mro__[:-1] if one not in base.__mro__ and one.__module__ not in _MILD)
-    lost = sorted({name for one in own for name in vars(one)} & {*dir(base), "__missing__"} - _OF_ANY_CLASS)
+    """Note the loss of a method that the base answers in its own way. Any other one fails when it is used."""
+    if any(one.__module__ == "enum" for one in value_type.__mro__):  # its members stand for their values
+        return kind
+    own = (one for one in value_type.__mro__ if one not in base.__mro__ and not _is_mild(one))
+    replaced = {name for one in own for name in vars(one)} & {*dir(base), *_SILENTLY_MISSED}
+    lost = replaced - _HARMLESS - set(getattr(value_type, "_fields", ()))
+    if not lost:
+        return kind
+    return kind._replace(
+        loss=f"{_with_article(value_type)} cannot be sent: it would arrive as a plain {base.__name__}, "
+        f"without its own {min(lost)}; yield the plain {base.__name__}, and convert that where you use it"
+    )
 
-    def apart(value: Any) -> Any:
-        if pickled.is_pickling():
-            warn(f"a {value_type.__name__} arrives as a plain {base.__name__}, without its {lost[0]}")
-        return kind.apart(value)
 
-    return kind._replace(apart=apart) if lost else kind
+def _is_mild(one: type) -> bool:
+    return not _MILD.isdisjoint({one.__module__.partition(".")[0], one.__module__, full_name(one)})
+
+
+def _with_article(value_type: type) -> str:
+    name = full_name(value_type)
+    return f"{'an' if name[0].lower() in 'aeiou' else 'a'} {name}"
 
 
 def _instead_of(value_type: type) -> str:
@@ -265,6 +300,7 @@ def _set_built(kind: Callable[[Any], Any], content: list[Any]) -> Any:
         return list(content)
 
 
+_TUPLE: Final = Kind("tuple", 0, lambda value: tuple(tuple.__iter__(value)))
 _BY_BASE: Final[dict[type, Kind]] = {
     Counter: Kind("Counter", 10, plain_dict),
     defaultdict: Kind("defaultdict", 11, _defaultdict_apart),
@@ -299,70 +335,61 @@ def is_standard_time(value: Any) -> bool:
     return full_name(type(zone)) == "zoneinfo.ZoneInfo" and zone.key is not None
 
 
-def _zone_apart(value: Any, offset: Any) -> Any:
-    """Return [offset, name] of a time zone: of the tz database, or fixed."""
-    zone = value.tzinfo
-    if zone is None:
-        return None
-    kind = type(zone)
-    key = getattr(zone, "key", None) if kind.__module__.startswith("zoneinfo") else None
-    if key is not None:
-        return [None if offset is None else microseconds_of(offset), key, True]
-    if offset is None:
-        raise BadValue(f"a time with the time zone {zone!r} cannot be sent: it has no offset without a date")
-    name = None
-    if kind.__module__ == "datetime" and zone.__getinitargs__()[1:]:
-        name = zone.tzname(None)
-    return [microseconds_of(offset), name, False]
+@cache
+def _zones() -> Any:
+    from mapreduce.records.values import zones  # it imports datetime
+
+    return zones
 
 
-def _zone_built(content: Any) -> Any:
-    from datetime import timedelta, timezone
-
-    if content is None:
-        return None
-    offset_us, name, in_database = content
-    if in_database:
-        from zoneinfo import ZoneInfo
-
-        try:
-            return ZoneInfo(name)
-        except (OSError, ValueError, LookupError):  # this machine's database has no such zone
-            if offset_us is None:
-                return None
-    offset = timedelta(microseconds=offset_us)
-    return timezone(offset) if name is None else timezone(offset, name)
+def _time_apart(value: Any) -> list[Any]:
+    zone = None if value.tzinfo is None else _zones().zone_apart(value)
+    return [value.hour, value.minute, value.second, value.microsecond, value.fold, zone]
 
 
-def _note_nanoseconds(value: Any, name: str) -> None:
-    if getattr(value, name, 0):
-        warn(f"a {full_name(type(value))} loses its nanoseconds between tasks; send its .value, or round it")
-
-
-def _datetime_apart(value: Any) -> Any:
-    _note_nanoseconds(value, "nanosecond")
-    parts = [value.year, value.month, value.day, value.hour, value.minute, value.second, value.microsecond]
-    return [*parts, value.fold, _zone_apart(value, value.utcoffset())]
-
-
-def _time_apart(value: Any) -> Any:
-    parts = [value.hour, value.minute, value.second, value.microsecond, value.fold]
-    return [*parts, _zone_apart(value, value.utcoffset())]
+def _datetime_apart(value: Any) -> list[Any]:
+    return [value.year, value.month, value.day, *_time_apart(value)]
 
 
 def _moment_built(kind: str, content: list[Any]) -> Any:
     *parts, fold, zone = content
-    return getattr(_module("datetime"), kind)(*parts, tzinfo=_zone_built(zone), fold=fold)
+    return getattr(_module("datetime"), kind)(*parts, tzinfo=zone and _zones().zone_built(zone), fold=fold)
 
 
 def _timedelta_apart(value: Any) -> list[int]:
-    _note_nanoseconds(value, "nanoseconds")
     return [value.days, value.seconds, value.microseconds]
 
 
-# By the name of the type, so that it need not be imported; datetime comes before date, its base.
+def _timestamp_built(content: list[Any]) -> Any:
+    """Without nanoseconds it is a plain datetime, as the rows of existing caches have it."""
+    *parts, nanoseconds = content
+    moment = _moment_built("datetime", parts)
+    return _pandas().Timestamp(moment, nanosecond=nanoseconds) if nanoseconds else moment
+
+
+def _span_built(content: list[int]) -> Any:
+    *parts, nanoseconds = content
+    span = _module("datetime").timedelta(*parts)
+    return _pandas().Timedelta(microseconds_of(span) * 1000 + nanoseconds, "ns") if nanoseconds else span
+
+
+def _pandas() -> Any:
+    try:
+        return _module("pandas")
+    except ImportError:
+        raise BadValue("a time with nanoseconds needs pandas; install it, or round the times") from None
+
+
+_TIMESTAMP: Final = Kind("datetime", 26, lambda value: [*_datetime_apart(value), value.nanosecond])
+_SPAN: Final = Kind("timedelta", 27, lambda value: [*_timedelta_apart(value), value.nanoseconds])
+
+# By the name of the type, so that it need not be imported. A subclass comes before its base.
 _BY_NAME: Final[dict[str, Kind]] = {
     "builtins.frozendict": Kind("dict", 0, dict),  # since Python 3.15; msgpack packs it so without asking
+    "pandas.Timestamp": _TIMESTAMP,
+    "pandas.Timedelta": _SPAN,
+    "pandas._libs.tslibs.timestamps.Timestamp": _TIMESTAMP,  # before pandas 3
+    "pandas._libs.tslibs.timedeltas.Timedelta": _SPAN,
     "datetime.datetime": Kind("datetime", 20, _datetime_apart),
     "datetime.date": Kind("date", 21, lambda value: value.toordinal(), is_atom=True),
     "datetime.time": Kind("time", 22, _time_apart),
@@ -385,6 +412,8 @@ _BUILT: Final[dict[int, Callable[[Any], Any]]] = {
     23: lambda content: _module("datetime").timedelta(*content),
     24: lambda text: _module("decimal").Decimal(text),
     25: lambda data: _module("uuid").UUID(bytes=data),
+    26: _timestamp_built,
+    27: _span_built,
     pickled.CODE: pickled.unpickled,
     41: lambda content: OtherRow(*content),
 }

@@ -36,14 +36,17 @@ _BYTES_ARE_VALUES: Final = frozenset("biufcmMSUV")
 _HAVE_PLAIN: Final = frozenset("biufSU")
 
 
-def kind_of_numpy(value_type: type) -> Kind:
-    """Return how a type of numpy's travels."""
-    names = {base.__name__ for base in value_type.__mro__}
-    if "generic" in names:
-        return Kind("numpy scalar", 30, _scalar_apart, is_atom="void" not in names)
-    if "MaskedArray" in names:
-        return Kind("masked array", 0, lambda value: value.tolist())
-    return Kind("numpy array", 31, _array_apart)
+def kind_of_numpy(value_type: type) -> tuple[type, Kind]:
+    """Return the class that the values of a type of numpy's arrive as, and how they travel."""
+    bases = {base.__name__: base for base in value_type.__mro__}
+    if "generic" in bases:
+        return value_type, Kind("numpy scalar", 30, _scalar_apart, is_atom="void" not in bases)
+    if "MaskedArray" in bases:
+        base = bases.get("MaskedConstant") or bases.get("mvoid") or bases["MaskedArray"]
+        return base, Kind("masked array", 32, _masked_apart)
+    if "matrix" in bases:
+        return bases["matrix"], Kind("numpy array", 33, _array_apart)
+    return bases["ndarray"], Kind("numpy array", 31, _array_apart)
 
 
 def _scalar_apart(value: Any) -> list[Any]:
@@ -68,6 +71,37 @@ def _array_apart(value: Any) -> list[Any]:
     simpler = {"c": str, "f": float}.get(dtype.kind)
     plain = (array if simpler is None else array.astype(simpler)).tolist()
     return [numpy.lib.format.dtype_to_descr(dtype), data, list(array.shape), by_column, plain]
+
+
+def _masked_apart(value: Any) -> list[Any]:
+    """Return [data, mask, fill value, whether the mask is hard]; [] for `numpy.ma.masked`."""
+    import numpy
+
+    if value is numpy.ma.masked:
+        return []
+    return [value.data, numpy.ma.getmaskarray(value), _array_apart(value.fill_value), value.hardmask]
+
+
+def _masked_built(content: list[Any]) -> Any:
+    numpy = known_numpy()
+    if numpy is None:
+        return _with_gaps(*content[:2]) if content else None
+    if not content:
+        return numpy.ma.masked
+    data, mask, fill, is_hard = content
+    return numpy.ma.MaskedArray(data, mask, fill_value=_array_built(fill), hard_mask=is_hard)
+
+
+def _with_gaps(data: Any, mask: Any) -> Any:
+    """Return nested lists with None for what is masked, as `tolist` does."""
+    if isinstance(mask, list | tuple):
+        return type(mask)(map(_with_gaps, data, mask))
+    return None if mask else data
+
+
+def _matrix_built(content: list[Any]) -> Any:
+    numpy = known_numpy()
+    return _array_built(content) if numpy is None else _array_built(content).view(numpy.matrix)
 
 
 def _scalar_built(content: list[Any]) -> Any:
@@ -118,4 +152,9 @@ def _nested(flat: list[Any], shape: Sequence[int], by_column: bool) -> Any:
     return [_nested(flat[index * step : (index + 1) * step], shape[1:], False) for index in range(shape[0])]
 
 
-BUILT: Final[dict[int, Callable[[Any], Any]]] = {30: _scalar_built, 31: _array_built}
+BUILT: Final[dict[int, Callable[[Any], Any]]] = {
+    30: _scalar_built,
+    31: _array_built,
+    32: _masked_built,
+    33: _matrix_built,
+}

@@ -134,7 +134,7 @@ class Level(enum.IntEnum):
 
 
 class Shout(str):
-    def __str__(self) -> str:
+    def __repr__(self) -> str:
         return self.upper() + "!"
 
 
