@@ -28,7 +28,7 @@ def can_name_a_counter(text: str) -> bool:
 
 
 class _UnknownPath:
-    """Shows through where a dataset has replaced `task.input_path` by `_part_path`, which warns."""
+    """Shows through where a dataset has replaced `task.input_path` by `_part_path`, which fails."""
 
     def __get__(self, instance: TaskContext | None, owner: type) -> Any:
         return self if instance is None else instance._part_path()

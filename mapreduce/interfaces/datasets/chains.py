@@ -325,12 +325,9 @@ class Chain:
 
     def _applied(self, span: slice, rows: Iterator[Any]) -> Iterator[Any]:
         for stage in self.stages[span]:
-            if stage.call.method == "map_batches" and stage is not self.stages[0]:
-                # A function may change a row and yield it again, while the batch still holds it.
-                rows = (type(row)(row) if type(row) in (dict, list, Row) else row for row in rows)
             holds_rows = stage.call.method == "map_batches" or type(stage.call.function) is Reducing
             if holds_rows and self._follows_user(stage):
-                rows = as_given(iter(rows), stage.size)
+                rows = as_given(rows)
             if stage.call.overlap:
                 from mapreduce.interfaces.datasets.overlapped_stages import overlapped_rows
 
@@ -569,19 +566,18 @@ def _place_of_pair(name: str, pairs: list[Pair], index: int) -> str:
 
 
 def without_path(rows: Iterator[Any]) -> Iterator[Any]:
-    """Pass on rows whose file is no longer known, and have `task.input_path` warn."""
-    if part := vars(task).get("input_path"):
+    """Pass on rows whose file is no longer known, and have `task.input_path` fail."""
+    if vars(task).get("input_path"):
         del task.input_path
-        task._part_path = partial(_with_warning, part)
+        task._part_path = _refuse_path
     return rows
 
 
-def _with_warning(part: str) -> str:
-    warn(
-        "task.input_path names a part of an earlier step here, which tasks may share, and not the row's "
-        "file; carry that in the rows with read(…, with_path=True), or use task.task_id for a unique name"
+def _refuse_path() -> str:
+    raise JobDefinitionError(
+        "task.input_path is unknown here, since the rows come from an earlier step; carry their file in the "
+        "rows with read(…, with_path=True), or use task.task_id for a unique name"
     )
-    return part
 
 
 def _with_paths_restored(records: Iterator[Pair]) -> Iterator[Any]:

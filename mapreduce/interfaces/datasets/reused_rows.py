@@ -1,58 +1,109 @@
 """Guards the verbs that hold several rows against a function that changes an object and gives it again.
 
-Each row gets a snapshot, and waits for a few more. If one has changed by then, all are passed on as they
-were. Snapshots cost more than a quick function does. So they end once they have cost their share, unless a
-row has changed.
-
-Shell: reads the clock.
+Each row is copied when it is given, as far as it consists of containers, NumPy arrays, dataclasses and
+namespaces. Any other object stays itself: it may be costly to copy, or be known by its identity. If such an
+object is the whole row, and comes again with other attributes, the job fails.
 """
 
 from __future__ import annotations
 
+import sys
 from collections import deque
 from collections.abc import Iterator
-from itertools import chain
-from time import monotonic, thread_time
+from contextlib import suppress
+from copy import copy
+from types import SimpleNamespace
 from typing import Any
 
-from mapreduce.tasks.calls.row_snapshots import RowSnapshot
-from mapreduce.tasks.division.pace import COST_FRACTION, VALUE_COST_S
+from mapreduce.errors import JobDefinitionError
+from mapreduce.records import compiled
+from mapreduce.records.readers.rows import Row
+from mapreduce.records.values.csv_marks import marked_class
+from mapreduce.records.values.keeping import ATOMS, kept_rows
 
 __all__ = ["as_given"]
 
-WAITING_ROWS = 8
-ALLOWANCE_S = 0.002
-# The first rows have a larger allowance, which only large ones use up.
-LEAST_ROWS = 64
-FIRST_ALLOWANCE_S = 0.05
+MAX_DEPTH = 100  # what lies below it is not copied
+_are_atoms = ATOMS.issuperset
 
 
-def as_given(rows: Iterator[Any], size: int | None = None) -> Iterator[Any]:
-    """Return rows as they were when a function gave them. With a `size`, no row beyond a batch is read."""
-    return chain(_watched(rows, size), rows)
+def as_given(rows: Iterator[Any]) -> Iterator[Any]:
+    """Return rows as they were when a function gave them."""
+    copier = _Copier()
+    # Where CSV rows travel with a mark, `kept_rows` would turn them into plain dicts.
+    return map(copier, rows) if marked_class.get() else kept_rows(rows, copier)
 
 
-def _watched(rows: Iterator[Any], size: int | None) -> Iterator[Any]:
-    waiting: deque[RowSnapshot] = deque()
-    changing: set[int] = set()  # the ids of the parts that have ever changed
-    began_at, cost_s = monotonic(), 0.0
+class _Copier:
+    """Copies the rows of one iterator, and remembers the last one that stays itself."""
 
-    def passed_on(keep: int) -> Iterator[Any]:
-        while len(waiting) > keep:
-            snapshot = waiting.popleft()
-            changing.update(snapshot.changed_ids())
-            yield snapshot.copy(changing) if changing else snapshot.row
+    __slots__ = ("_attributes", "_last")
 
-    for count, row in enumerate(rows, 1):
-        copying_at = thread_time()  # it does not count a wait for a core
-        waiting.append(RowSnapshot(row))
-        cost_s += VALUE_COST_S + 2 * (thread_time() - copying_at)  # comparing costs as much
-        allowance_s = ALLOWANCE_S if count > LEAST_ROWS else FIRST_ALLOWANCE_S
-        is_costly = cost_s > allowance_s + COST_FRACTION * (monotonic() - began_at)
-        if is_costly and count > 1 and not changing:
-            changing.update(*(snapshot.changed_ids() for snapshot in waiting))
-            if not changing:
-                break
-        if size is None or len(waiting) == size:
-            yield from passed_on(0 if size else WAITING_ROWS)
-    yield from passed_on(0)
+    def __init__(self) -> None:
+        self._last: object = None
+        self._attributes: dict[str, Any] = {}
+
+    def __call__(self, row: Any) -> Any:
+        if type(row) in ATOMS:
+            return row
+        if type(row) is Row and _are_atoms(map(type, row.values())):
+            return Row(row)
+        if compiled.core and (found := compiled.core.kept(row, ATOMS)) is not None:
+            return found
+        found = _copied(row, {}, MAX_DEPTH)
+        if found is row and type(row).__dictoffset__:
+            self._check_unchanged(row)
+        return found
+
+    def _check_unchanged(self, row: Any) -> None:
+        now = {name: value for name, value in vars(row).items() if not name.startswith("_")}
+        if row is self._last and any(now.get(name) is not value for name, value in self._attributes.items()):
+            raise JobDefinitionError(
+                f"a function changes a {type(row).__name__} and gives it again, while map_batches or reduce "
+                "still holds it; give a new object for each row, or a dict or a dataclass"
+            )
+        self._last, self._attributes = row, now
+
+
+def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
+    """Return a value's copy. `copies` has those of its row so far, by the ids of their originals."""
+    kind = type(value)
+    if kind in ATOMS or not depth:
+        return value
+    if id(value) in copies:
+        return copies[id(value)]
+    if kind is getattr(sys.modules.get("numpy"), "ndarray", None):
+        return copies.setdefault(id(value), value.copy("K"))
+    if kind is tuple or (isinstance(value, tuple) and hasattr(kind, "_make")):
+        return tuple.__new__(kind, [_copied(item, copies, depth - 1) for item in value])
+    if not (issubclass(kind, dict | list | deque | set | bytearray | SimpleNamespace) or _is_record(kind)):
+        return value
+    new = value
+    with suppress(Exception):  # a subclass may refuse in any way
+        new = copy(value)
+    if new is not value:
+        copies[id(value)] = new
+        _copy_contents(new, copies, depth - 1)
+    return new
+
+
+def _is_record(kind: type) -> bool:
+    """Whether it is a dataclass whose objects are compared by their fields."""
+    return hasattr(kind, "__dataclass_fields__") and kind.__eq__ is not object.__eq__  # type: ignore[comparison-overlap]
+
+
+def _copy_contents(new: Any, copies: dict[int, Any], depth: int) -> None:
+    """Replace what a shallow copy holds by copies, without a call of a subclass's methods."""
+    if isinstance(new, dict):
+        for key, item in dict.items(new):
+            if type(item) not in ATOMS:
+                dict.__setitem__(new, key, _copied(item, copies, depth))
+    elif isinstance(new, list | deque):
+        base: Any = list if isinstance(new, list) else deque
+        for at, item in enumerate(list(base.__iter__(new))):
+            if type(item) not in ATOMS:
+                base.__setitem__(new, at, _copied(item, copies, depth))
+    elif not isinstance(new, set | bytearray):
+        for name in getattr(new, "__dataclass_fields__", None) or list(vars(new)):
+            if type(item := getattr(new, name, None)) not in ATOMS:
+                object.__setattr__(new, name, _copied(item, copies, depth))

@@ -127,15 +127,11 @@ def test_a_column_of_newer_files_is_found_behind_any_step_and_a_misspelt_one_nev
                 misspelt.collect()
 
 
-def test_integers_and_whole_floats_are_not_two_groups_in_silence(capsys: pytest.CaptureFixture[str]) -> None:
+def test_integers_and_whole_floats_are_one_group() -> None:
     parquet("days/a", shop=[1])
     parquet("days/b", shop=[1.0])
-    with pytest.raises(rr.BadValue, match="one type"):
-        rr.read("days", rr.Parquet()).filter(bool).aggregate({"n": "count"}, "shop").collect()
-    assert rr.items([{"shop": 1}, {"shop": 1.5}]).aggregate({"n": "count"}, "shop").count() == 2
-    assert not capsys.readouterr().err
-    rr.items([{"shop": 1}, {"shop": 1.0}]).aggregate({"n": "count"}, "shop").collect()
-    assert "1 and 1.0 are two groups" in capsys.readouterr().err
+    for rows in (rr.read("days", rr.Parquet()).filter(bool), rr.items([{"shop": 1}, {"shop": 1.0}])):
+        assert rows.aggregate({"n": "count"}, "shop").collect() == [{"shop": 1, "n": 2}]
 
 
 def test_a_batch_holds_each_state_of_a_dict_that_is_yielded_again() -> None:
@@ -158,8 +154,8 @@ def test_a_row_knows_its_file_behind_a_step_or_says_that_it_does_not(capfd: Any)
     lines = rr.read(["a", "b"]).map(str.strip)
     assert lines.map(lambda row: file_of(row), max_attempts=1).collect() == ["a", "b"]  # noqa: PLW0108  # a helper
     assert "with_path=True" not in capfd.readouterr().err
-    assert lines.sort().map(file_of).collect() == ["sort/part-00000"] * 2
-    assert "with_path=True" in capfd.readouterr().err
+    with pytest.raises(rr.JobError, match="with_path=True"):
+        lines.sort().map(file_of).collect()
     assert rr.read(["a", "b"], with_path=True).sort(reverse=True).collect() == [("b", "2"), ("a", "1")]
 
 
@@ -255,9 +251,7 @@ def test_collect_allows_pickles_in_the_earlier_jobs_of_limit_and_sample() -> Non
             assert some.collect(pickled=True) == [SimpleNamespace(n=1)]
 
 
-def test_asking_for_the_path_after_an_early_limit_warns(monkeypatch: pytest.MonkeyPatch) -> None:
-    warnings: list[str] = []
-    monkeypatch.setattr("mapreduce.interfaces.datasets.chains.warn", warnings.append)
+def test_asking_for_the_path_after_an_early_limit_fails() -> None:
     Path("in").write_text("a\n")
-    rr.read("in").limit(1).map(lambda _: rr.task.input_path).collect()
-    assert "not the row's file" in "".join(warnings)
+    with pytest.raises(rr.JobError, match="input_path is unknown here"):
+        rr.read("in").limit(1).map(lambda _: rr.task.input_path).collect()

@@ -1,30 +1,37 @@
 """`reduce` and `map_batches` see each state of an object that a function gives again."""
 
-from collections import OrderedDict
+from collections import OrderedDict, deque, namedtuple
+from dataclasses import dataclass, field
+from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets import reused_rows
-from mapreduce.interfaces.datasets.reused_rows import LEAST_ROWS, as_given
-from mapreduce.tasks.calls.row_snapshots import RowSnapshot
+from mapreduce.interfaces.datasets.reused_rows import as_given
 
 SCORES = [3, 9, *range(8)] * 30
+Pair = namedtuple("Pair", "key value")
 
 
 class Box:
     pass
 
 
+@dataclass(frozen=True, slots=True)
+class Record:
+    inner: dict = field(default_factory=dict)
+
+
 KINDS = {
     "flat": (dict, lambda row: row),
-    "nested": (lambda: {"inner": {}}, lambda row: row["inner"]),
+    "nested": (lambda: {"inner": [{}]}, lambda row: row["inner"][0]),
     "pair": (lambda: ("key", {}), lambda row: row[1]),
-    "OrderedDict": (OrderedDict, lambda row: row),
-    "namespace": (SimpleNamespace, vars),
-    "object": (Box, vars),
+    "beside an object": (lambda: [Box(), deque([Pair("key", {})])], lambda row: row[1][0].value),
+    "OrderedDict": (lambda: OrderedDict(inner={}), lambda row: row["inner"]),
+    "namespace": (lambda: SimpleNamespace(inner={}), lambda row: row.inner),
+    "dataclass": (Record, lambda row: row.inner),
     "array": (lambda: np.zeros(1, [("score", int)]), lambda row: row),
 }
 
@@ -43,54 +50,53 @@ def test_each_row_is_as_it_was_given(kind):
 
     rows = rr.items([0]).flat_map(reusing)
     with rr.session(inline=True):
-        for size in (None, 4, 1000):
+        for size in (None, 4):
             assert rows.map_batches(lambda some: map(score, some), size=size).collect() == SCORES
         assert score(rows.reduce(lambda left, right: max(left, right, key=score))) == 9
 
 
-def test_rows_that_stay_as_they_are_pass_themselves_and_soon_unwatched(monkeypatch):
-    monkeypatch.setattr(reused_rows, "monotonic", lambda: 0.0)
-    monkeypatch.setattr(reused_rows, "thread_time", lambda: 0.0)
-    rows = [[number] for number in range(5000)]
-    source = iter(rows)
-    passed = as_given(source)
-    assert all(next(passed) is row for row in rows[:LEAST_ROWS])
-    assert source.__length_hint__() < len(rows) - LEAST_ROWS
-    assert all(next(passed) is row for row in rows[LEAST_ROWS:4000])
-    assert source.__length_hint__() == 1000
-
-
-@pytest.mark.parametrize("is_reused", [False, True])
-def test_costly_rows_are_watched_only_until_two_have_stayed_as_they_were(monkeypatch, is_reused):
-    copied = []
-    monkeypatch.setattr(reused_rows, "RowSnapshot", lambda row: copied.append(row) or RowSnapshot(row))
-    for clock in ("monotonic", "thread_time"):
-        monkeypatch.setattr(reused_rows, clock, lambda: float(len(copied)))
-
+def test_a_row_is_copied_however_late_its_reuse_begins():
     def rows():
-        row = []
-        for number in range(100):
-            row = row if is_reused else []
-            row[:] = [number]
+        yield from ({"meta": {"tag": 0}} for _ in range(20_000))
+        row = {"meta": {}}
+        for row["meta"]["tag"] in (1, 2):
             yield row
 
-    assert list(as_given(rows(), 100)) == [[number] for number in range(100)]
-    assert len(copied) == (100 if is_reused else 2)
+    assert sum(row["meta"]["tag"] for row in list(as_given(rows()))) == 3
 
 
-def test_a_reused_object_is_copied_even_if_it_happens_to_be_as_it_was():
-    scores = [1, 2] + [0] * 30 + [2]
+@pytest.mark.usefixtures("inline")
+def test_a_copied_row_of_csv_forgives_a_spelling():
+    Path("people.csv").write_text("Home City\nOslo\n")
+    rows = rr.read_csv("people.csv").map(lambda row: row)
+    cities = rows.map_batches(lambda some: [row.get("home_city") for row in some])
+    assert cities.collect() == cities.keep().collect() == ["Oslo"]
+    assert (
+        rows.map_batches(lambda some: [row.get("home_city") and row for row in some]).sort(str).count() == 1
+    )
 
+
+def test_other_objects_stay_themselves_and_a_row_may_hold_itself():
+    box = Box()
+    row = {"box": box}
+    row["self"] = row
+    found, *boxes = as_given(iter([row, box, box]))
+    assert found is not row
+    assert found["self"] is found
+    assert all(one is box for one in (found["box"], *boxes))
+
+
+def test_an_object_that_comes_again_with_other_attributes_is_refused():
     def reusing():
         box = Box()
-        for box.score in scores:
+        for box.score in (1, 2):
             yield box
 
-    assert [box.score for box in list(as_given(reusing()))] == scores
+    with pytest.raises(rr.JobError, match="changes a Box and gives it again"):
+        list(as_given(reusing()))
 
 
-def test_no_row_beyond_a_batch_is_read():
+def test_no_row_is_read_ahead():
     source = iter(range(10))
-    passed = as_given(source, 3)
-    assert [next(passed) for _ in range(3)] == [0, 1, 2]
-    assert next(source) == 3
+    assert next(as_given(source)) == 0
+    assert next(source) == 1
