@@ -22,7 +22,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.errors import BadValue
+from mapreduce.errors import BadValue, JobDefinitionError
 from mapreduce.job import identity
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
@@ -77,7 +77,8 @@ class CsvFields:
             and self._is_from_csv
             and _is_untyped(steps, step, name, trusts_pairs=False)
         )
-        _warn_of_numeric_keys(set(operation.key) & {*self.numeric, *operation.undeclared})
+        for name in operation.undeclared:
+            self._check_is_no_key(name)
         self.blank_keys = tuple(untyped) if isinstance(operation, Join) else ()
         if isinstance(operation, Join) and operation.right_key and self._is_from_csv:
             self.blank_keys = _untyped_keys(steps, step, operation)
@@ -91,14 +92,24 @@ class CsvFields:
         """Note a field of a numeric column that is not blank.
 
         Raises:
-            BadValue: the column holds both numbers and other text, which have no common order.
+            BadValue: the column holds both numbers and other text, which have no common order. Or it is
+                also a key.
         """
+        if is_number:
+            self._check_is_no_key(column)
         self._examples[column, is_number] = text
         if (column, not is_number) in self._examples:
             number, other = (short_repr(self._examples[column, kind]) for kind in (True, False))
             raise BadValue(
                 f"column {column!r} holds numbers, such as {number}, and other text, such as {other}; name "
                 f"the words for null in the reader's nulls=, or declare text with types={{{column!r}: str}}"
+            )
+
+    def _check_is_no_key(self, column: str) -> None:
+        if column in self._operation.key:
+            raise JobDefinitionError(
+                f"column {column!r} is a key, and is read as numbers for a result, so 007, 7 and 7.0 would "
+                f"be one group; declare it with types={{{column!r}: str}}, int or float"
             )
 
     def doubt(self, column: str, values: Iterable[Any]) -> None:
@@ -190,14 +201,6 @@ def _readers_before(steps: Mapping[str, PlannedStep], step: PlannedStep) -> Iter
         yield from (*_readers_of(one), *_side_readers(one))
         waiting += [steps[name] for name in one.after if name not in seen]
         seen.update(one.after)
-
-
-def _warn_of_numeric_keys(names: set[str]) -> None:
-    for name in sorted(names):
-        warn(
-            f"column {name!r} is read as numbers for a result, so 007, 7 and 7.0 are one group: "
-            f"declare it with types={{{name!r}: str}}, int or float"
-        )
 
 
 def _untyped_keys(steps: Mapping[str, PlannedStep], step: PlannedStep, join: Join) -> tuple[str, ...]:

@@ -20,6 +20,7 @@ from mapreduce.packing.user_code.finding import load
 from mapreduce.reports.traces.head import HEAD, pack_head, unpack_head
 from mapreduce.reports.traces.redaction import redacted
 from mapreduce.system.masks import Mask
+from mapreduce.system.warning_lines import warn
 
 SETTINGS = {"max_attempts": 1, "task_timeout_s": 2.0, "fresh": True, "max_runtime_s": 3.0}
 
@@ -44,17 +45,17 @@ def same(key: Any, value: Any) -> Any:
         Job(ones, batch("partition")(lambda groups: ((1, 2), (3, 4)))),
     ],
 )
-def test_a_returned_tuple_of_two_pairs_counts_as_two_with_one_warning(job: Job, capsys: Any) -> None:
-    assert len(list(job.run(lines=["a", "a"], inline=True))) in (2, 4)
-    assert capsys.readouterr().err.count("returned a tuple of two pairs") == 1
+def test_a_returned_tuple_of_two_pairs_is_refused(job: Job) -> None:
+    with pytest.raises(JobDefinitionError, match="may be one pair or two"):
+        job.run(lines=["a", "a"], inline=True)
 
 
 @pytest.mark.parametrize(
     "job", [Job(lambda line: {(1, 2): 3}), Job(ones, batch("partition")(lambda groups: {(1, 2): 3}))]
 )
-def test_the_keys_of_a_returned_dict_count_if_they_are_pairs_with_a_warning(job: Job, capsys: Any) -> None:
-    assert list(job.run(lines=["a"], inline=True)) == [(1, 2)]
-    assert "returned a dict whose keys count as the pairs" in capsys.readouterr().err
+def test_a_returned_dict_whose_keys_are_pairs_is_refused(job: Job) -> None:
+    with pytest.raises(JobDefinitionError, match=r"a dict's \.items"):
+        job.run(lines=["a"], inline=True)
 
 
 @pytest.mark.parametrize("result", [("ab", "cd"), ((1, 2), 3), {"ab": 1}, {(1, 2): 3, "ab": 4}])
@@ -71,10 +72,9 @@ def test_other_collections_of_pairs_are_taken(pairs: Any) -> None:
 @pytest.mark.slow
 @pytest.mark.gate
 def test_the_warning_of_a_worker_is_shown_once_also_by_a_quiet_job(capsys: Any) -> None:
-    job = Job(lambda line: tuple((word, 1) for word in line.split()))
-    rows = job.run(lines=["a b", "", "c d"] * 20, workers=2, on_message=lambda _: None)
-    assert len(list(rows)) == 80
-    assert capsys.readouterr().err.count("warning: <lambda> returned a tuple of two pairs") == 1
+    job = Job(lambda line: [(line, 1)], lambda *_: warn("a worker has a doubt"))
+    job.run(lines=["a b", "", "c d"] * 20, workers=2, partitions=3, on_message=lambda _: None).close()
+    assert capsys.readouterr().err.count("warning: a worker has a doubt") == 1
 
 
 def test_the_samples_cover_every_setting_of_a_job() -> None:

@@ -26,7 +26,7 @@ from mapreduce.engines.local.local_limits import free_runs, is_disk_tight
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.local.warm import warm_executor
-from mapreduce.errors import TaskFailed, TooManyBadRecords
+from mapreduce.errors import JobDefinitionError, TaskFailed, TooManyBadRecords
 from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.job import TotalOrder
 from mapreduce.needs import MEMORY, amounts_of
@@ -46,6 +46,7 @@ from mapreduce.plan import (
     weight_counter,
 )
 from mapreduce.planned import UNNAMED, PlannedJob, PlannedStep
+from mapreduce.records.columns.none_results import forgotten_returns
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url
 from mapreduce.records.inputs.split_planning import InputSource
@@ -194,6 +195,8 @@ class JobRun:
             finally:
                 self._executor.close()
             if self._target is not None:
+                if problems := forgotten_returns(self._totals.counters, self.reused_counters()):
+                    raise JobDefinitionError(problems[0])
                 self._target.finish()
         except BaseException as error:
             if self._target is not None:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 _TASK = "#ringreduce.task"
 _ROW = "#ringreduce.row"
+LABELS = (_TASK, _ROW)
 # The sample for a sort needs only a split's first keys, and computes them a table at a time.
 KEYED_ROWS = 2048
 

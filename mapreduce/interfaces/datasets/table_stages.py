@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.context import task
 from mapreduce.interfaces.datasets.table_layouts import count_layout
 from mapreduce.records.readers.rows import columns_like
-from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.calls.inner_calls import inner_call
 
@@ -50,9 +49,6 @@ def applied_to_tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
         result = repeated(table)
         if counts:
             count_result(task.counters, call.place, result)
-        index: Any = getattr(result, "index", None)
-        if None in getattr(index, "names", ()) and len(index) and index.dtype.kind not in "iu":
-            warn(f"{call.place}: the unnamed index of its table is dropped; reset_index() keeps the labels")
         return result
 
     for table in tables:

@@ -1,7 +1,7 @@
 """Steps that work on Arrow tables instead of pairs. Begin with `mapreduce.records.columns.shuffle`.
 
-`checks`, `layouts`, `plain_rows` and `table` can be imported anywhere. The other modules need the `[arrow]`
-extra (pyarrow and numpy): call `require_arrow` before importing them.
+`categories`, `checks`, `layouts`, `none_results`, `plain_rows` and `table` can be imported anywhere. The
+other modules need the `[arrow]` extra (pyarrow and numpy): call `require_arrow` before importing them.
 """
 
 from __future__ import annotations

@@ -13,12 +13,12 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import types
 
-from mapreduce.errors import BadValue, Cause
+from mapreduce.errors import BadValue, Cause, JobDefinitionError
 from mapreduce.records import compiled
 from mapreduce.records.columns.arrays import Numbers, array_of, offsets_of, table_of
 from mapreduce.records.columns.casting import cast
 from mapreduce.records.columns.plain_rows import Names, Row, Rows, as_dicts, check_width, zipped
-from mapreduce.records.columns.schemas import imported
+from mapreduce.records.columns.schemas import MERE_NUMBER, imported
 from mapreduce.records.columns.table import tables_and_rows
 from mapreduce.records.readers.field_types import UndeclaredFloat
 from mapreduce.records.values.columns import short_repr
@@ -53,6 +53,11 @@ def values_of(column: pa.Array | pa.ChunkedArray, *, exact: bool = True) -> list
         BadValue: Python cannot represent a value. If `exact` is false, nanoseconds are cut off instead.
     """
     kind = _in_microseconds(column.type)
+    if types.is_struct(kind) and len(kind) == 1 and kind[0].name.startswith(MERE_NUMBER):
+        raise BadValue(
+            f"a {kind[0].name.removeprefix(MERE_NUMBER)} is stored as a mere number; convert its column "
+            "before you store it, as with astype(str), or leave it out"
+        )
     try:
         converted = column if kind == column.type else cast(column, kind, safe=exact)
         values: list[Any] = converted.to_pylist()
@@ -201,6 +206,9 @@ def tables_among(
 
     An unnamed pandas index is dropped, unless it is among the columns that the code was `given`: it holds
     row numbers within a batch, which depend on the split size.
+
+    Raises:
+        JobDefinitionError: such an index holds something else.
     """
     for are_tables, group in tables_and_rows(results):
         if are_tables:
@@ -210,6 +218,11 @@ def tables_among(
                     for name in table.column_names
                     if name.startswith(_PANDAS_INDEX_PREFIX) and name not in given
                 ]
+                if len(table) and not all(types.is_integer(table[name].type) for name in index):
+                    raise JobDefinitionError(
+                        "a table's labels are in an unnamed index, which would be lost; keep them with "
+                        "reset_index(), or drop them with reset_index(drop=True)"
+                    )
                 if len(table) and len(index) == table.num_columns:
                     warn(_NO_COLUMNS)
                 yield table.drop_columns(index) if index else table
@@ -235,6 +248,8 @@ def _array(
     try:
         if _keep_their_dtype(values, keeps_dtypes):
             return _nested_lists(values)
+        if _have_nanoseconds(values):
+            return _in_nanoseconds(name, values, exact)
         values = _convertible_values(name, values, is_item=is_item)
         kinds = _kinds_of(values)
         if float in kinds and not kinds <= {int, float}:  # pandas writes NaN for a gap among any values
@@ -255,6 +270,32 @@ def _array(
 
 def _kinds_of(values: Iterable[object]) -> set[type]:
     return set(map(type, values)) - {type(None)}
+
+
+def _have_nanoseconds(values: list[Any]) -> bool:
+    of_pandas = any(kind.__name__ in ("Timestamp", "Timedelta") for kind in _kinds_of(values))
+    return of_pandas and any(map(_nanoseconds_of, values))
+
+
+def _nanoseconds_of(value: object) -> int:
+    return 0 if is_pandas_gap(value) else getattr(value, "nanosecond", 0) or getattr(value, "nanoseconds", 0)
+
+
+def _in_nanoseconds(name: str, values: list[Any], exact: bool) -> pa.Array:
+    """Convert times or durations of which some have nanoseconds."""
+    coarse = _array(name, list(map(_without_nanoseconds, values)), exact, keeps_dtypes=False)
+    kind = pa.timestamp("ns", coarse.type.tz) if types.is_timestamp(coarse.type) else pa.duration("ns")
+    counts = coarse.cast(kind).cast(pa.int64()).to_pylist()
+    pairs = zip(counts, map(_nanoseconds_of, values), strict=True)
+    return pa.array([None if count is None else count + rest for count, rest in pairs], pa.int64()).cast(kind)
+
+
+def _without_nanoseconds(value: Any) -> Any:
+    if isinstance(value, timedelta):
+        return timedelta(value.days, value.seconds, value.microseconds)
+    if isinstance(value, datetime) and not is_pandas_gap(value):
+        return datetime.combine(value.date(), value.timetz())
+    return value
 
 
 def _convertible_values(name: str, values: list[Any], *, is_item: bool) -> list[Any]:
@@ -278,7 +319,7 @@ def _scalar_array(name: str, values: list[Any], kinds: set[type], exact: bool) -
     if kinds == {datetime}:
         return _timestamp_array(name, values)
     if kinds == {time} and any(value.tzinfo for value in filter(None, values)):
-        warn(f"column {name!r}: its times of day lose their zone; {_TYPE_ADVICE}")
+        raise TypeError("a datetime.time in a table would lose its time zone")
     if kinds == {int} and max(filter(None, values), default=0) >= 1 << 63:
         return pa.array(values, pa.uint64())
     return pa.array(values)

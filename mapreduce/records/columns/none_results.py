@@ -1,14 +1,15 @@
 """Notices a function of tables whose `return` was forgotten.
 
 None means "no rows", and programs drop groups that way. A function that can return nothing else is refused
-before its rows are written or collected. For any other, tasks count the calls with and without a result, and
-whoever follows the job to its end warns if no call had one.
+before its rows are written or collected. For any other, tasks count the calls with and without a result. If
+no call had one, the engine fails the job before it publishes an output, and an action before it uses the
+rows. A job without an output, `count` and `counters` may run for their side effects, so they only warn.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
@@ -46,25 +47,45 @@ def count_result(counters: Counter[str], subject: str, result: object) -> None:
     counters[f"{_PREFIX}{subject:.200}{_NONE if result is None else _OTHER}"] += 1
 
 
-def none_warnings(counters: Mapping[str, int]) -> list[str]:
-    """Return a line for each function that returned None in every call, given the counters of a job."""
-    if (held := _held.get()) is not None:
-        held.update(counters)
-        return []
+def forgotten_returns(counters: Mapping[str, int], reused: Iterable[str] = ()) -> list[str]:
+    """Describe each function that returned None in every call, given the counters of a job.
+
+    Args:
+        reused: These are the counters of its kept tasks, which have not run again.
+    """
+    if any(name.startswith(_PREFIX) and name.endswith(_OTHER) for name in reused):
+        return []  # an edit may have moved the function to another line since
     stems = [
         name.removesuffix(_NONE) for name in counters if name.startswith(_PREFIX) and name.endswith(_NONE)
     ]
     return [
-        f"warning: {stem.removeprefix(_PREFIX)} returned None in every call, so it gave no rows; return a "
-        "table, or [] where you mean no rows"
+        f"{stem.removeprefix(_PREFIX)} returned None in every call, so it gave no rows; return a table, or "
+        "[] where you mean no rows"
         for stem in sorted(stems)
         if stem + _OTHER not in counters
     ]
 
 
+def none_warnings(counters: Mapping[str, int]) -> list[str]:
+    """Return the lines for `forgotten_returns`; none within `held_results`."""
+    return [] if _hold(counters) else [f"warning: {problem}" for problem in forgotten_returns(counters)]
+
+
+def check_results(counters: Mapping[str, int]) -> None:
+    """Raise `JobDefinitionError` for `forgotten_returns`, except within `held_results`."""
+    if not _hold(counters) and (problems := forgotten_returns(counters)):
+        raise JobDefinitionError(problems[0])
+
+
+def _hold(counters: Mapping[str, int]) -> bool:
+    if (held := _held.get()) is not None:
+        held.update(counters)
+    return held is not None
+
+
 @contextmanager
-def holding_none_warnings() -> Iterator[Counter[str]]:
-    """Yield the summed counters of the block's jobs, which each read a part of the input and do not warn."""
+def held_results() -> Iterator[Counter[str]]:
+    """Yield the summed counters of the block's jobs, which leave it to the caller to judge them."""
     held: Counter[str] = Counter()
     token = _held.set(held)
     try:

@@ -31,11 +31,13 @@ from pyarrow import types
 from mapreduce.errors import BadValue, Cause
 from mapreduce.records.columns.arrays import comparable, compute, dtype_of, is_valid, is_wide, numbers
 from mapreduce.records.columns.casting import cast
+from mapreduce.records.columns.categories import drop_order
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.system.warning_lines import warn
 
 MAX_EXACT_INTEGER = 1 << 53  # Arrow casts no larger one to a float
 GUESSED = pa.struct([("#ringreduce.guessed", pa.float64())])  # takes any other type; see `parquet_guesses`
+MERE_NUMBER = "#stored number of "  # it begins the only field of a struct, which no row can hold
 _ENCODED = pa.dictionary(pa.int32(), pa.string())
 _BLANK = {b"ringreduce.blank": b""}
 _USUAL_IDS = frozenset(kind.id for kind in (pa.int64(), pa.float64(), pa.string()))
@@ -61,6 +63,12 @@ def imported(given: Any, encoded: Names = ()) -> pa.Table:
     names = table.column_names
     if len(set(names)) < len(names):
         raise BadValue(f"a table has two columns named {max(names, key=names.count)!r}; rename one")
+    for at, field in enumerate(table.schema):
+        if getattr(field.type, "ordered", False):
+            for chunk in table[at].chunks:
+                drop_order(field.name, chunk.dictionary.to_pylist())
+        elif (extension := _extension_of(field)) and types.is_integer(_stored(field.type)):
+            table = table.set_column(at, field.name, _as_mere_numbers(table[at], extension))
     staying = set(encoded)
     kinds = [
         one.type if one.name in staying and one.type == _ENCODED else _type_of(one) for one in table.schema
@@ -68,18 +76,28 @@ def imported(given: Any, encoded: Names = ()) -> pa.Table:
     return conformed(table, pa.schema(zip(names, kinds, strict=True)))
 
 
-def _type_of(field: pa.Field) -> pa.DataType:
+def _extension_of(field: pa.Field) -> str:
     """Arrow knows an extension type only in a process that has registered it; elsewhere it is metadata."""
-    unknown = (field.metadata or {}).get(b"ARROW:extension:name", b"").decode(errors="replace")
-    if unknown or getattr(field.type, "extension_name", "").startswith("pandas."):
+    if isinstance(field.type, pa.BaseExtensionType):
+        return str(field.type.extension_name) if field.type.extension_name.startswith("pandas.") else ""
+    return str((field.metadata or {}).get(b"ARROW:extension:name", b"").decode(errors="replace"))
+
+
+def _stored(kind: pa.DataType) -> pa.DataType:
+    return getattr(kind, "storage_type", kind)
+
+
+def _as_mere_numbers(column: pa.ChunkedArray, extension: str) -> pa.StructArray:
+    """Wrap the numbers that stand for values such as months, so that nobody takes them for those values."""
+    stored = column.cast(_stored(column.type)).combine_chunks()
+    return pa.StructArray.from_arrays([stored], [MERE_NUMBER + extension], mask=stored.is_null())
+
+
+def _type_of(field: pa.Field) -> pa.DataType:
+    if extension := _extension_of(field):
         warn(
-            f"column {field.name!r} has the type {unknown or field.type.extension_name}, of which rows and "
-            "outputs may keep only the stored numbers or bytes; convert it first, as with astype(str)"
-        )
-    if getattr(field.type, "ordered", False):
-        warn(
-            f"column {field.name!r} loses the order of its categories, so min, max, top and sort compare "
-            "their values; to keep that order, store their codes"
+            f"column {field.name!r} has the type {extension}, of which rows and outputs may keep only what "
+            "is stored; convert it first, as with astype(str)"
         )
     return _standard(field.type)
 

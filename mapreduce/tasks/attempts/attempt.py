@@ -14,18 +14,20 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
+from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue
 from mapreduce.fragments import Fragment
-from mapreduce.job import TotalOrder
+from mapreduce.job import ARROW, TotalOrder, batch_kind
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.sentinels import sentinel_reduction
 from mapreduce.plan import task_name
 from mapreduce.planned import MAP_SIDE, PlannedJob
 from mapreduce.records import compiled
+from mapreduce.records.columns.categories import on_dropped_order, refuse_compared
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.shuffle.combiner import Combined, OnePairEach
 from mapreduce.records.shuffle.heavy_keys import HeavyKeys
@@ -112,7 +114,7 @@ class Attempt(AttemptDivision):
             BaseException: whatever user code raises; `position` then says where.
         """
         try:
-            with self._pickling(), self._marking(), self._writing_text(), context._at_end:
+            with self._pickling(), self._marking(), self._writing_text(), self._comparing(), context._at_end:
                 return self._run(fragment)
         except FailedAtKey as failed:
             self._batch = None
@@ -133,6 +135,15 @@ class Attempt(AttemptDivision):
         from mapreduce.records.outputs.formats import for_readers
 
         return for_readers(not self._setup.is_printed)
+
+    def _comparing(self) -> AbstractContextManager[None]:
+        """A mapper of Python rows may convert a column before the step compares it."""
+        step = self._planned_step
+        if step.operation is None or (step.mapper is not None and batch_kind(step.mapper) != ARROW):
+            return nullcontext()
+        is_sort = getattr(step.operation, "keeps_first", None) is False
+        compared = step.operation.key if is_sort else step.operation.compared
+        return on_dropped_order(partial(refuse_compared, compared))
 
     def _marking(self) -> AbstractContextManager[None]:
         step = self._planned_step

@@ -2,8 +2,6 @@
 
 They may return a list, a generator, nothing, or for a batch a dict. Any other collection of pairs serves too.
 The rest is refused with a message that shows the value.
-
-Shell: warns.
 """
 
 from __future__ import annotations
@@ -20,7 +18,6 @@ from mapreduce.job import PARTITION, batch_kind
 from mapreduce.planned import PlannedStep
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair
-from mapreduce.system.warning_lines import warn
 
 # What most functions return needs no closer look, which would cost as much as the call.
 _SURELY_PAIRS = frozenset({list, GeneratorType, zip, map, type({}.items())})
@@ -50,14 +47,13 @@ def iterable_results(function: Callable[..., Any]) -> Callable[..., Iterable[Pai
 
 
 def _check_returned(function: Callable[..., Any], result: Any, takes_dict: bool) -> None:
-    """Refuse what is no collection of pairs. Warn of one that may have been meant as something else."""
-    doubt = ""
+    """Refuse what is no collection of pairs, or may have been meant as something else."""
     if isinstance(result, tuple) and len(result) == 2:
         remedy = "yield the pair, or return a list, as in [(key, value)]"
-        doubt = "a tuple of two pairs, which counts as two pairs and not as one: return a list instead"
+        if all(map(is_pair, result)):
+            remedy = "that may be one pair or two, so return a list of the pairs, or yield them"
     elif isinstance(result, Mapping) and result and not (takes_dict and isinstance(result, dict)):
         remedy = "it must yield pairs, (key, value), or return a list of them, or a dict's .items()"
-        doubt = "a dict whose keys count as the pairs, without its values: return its .items() or .keys()"
     elif (isinstance(result, str | bytes) and result) or (hasattr(result, "columns") and not takes_dict):
         remedy = "it must yield its results, or return a list of them"  # these give characters or names
     elif not hasattr(result, "__iter__"):
@@ -68,11 +64,7 @@ def _check_returned(function: Callable[..., Any], result: Any, takes_dict: bool)
     else:
         return
     name = getattr(function, "__name__", repr(function))
-    if not (doubt and all(map(is_pair, result))):
-        raise JobDefinitionError(
-            f"{name} returned {short_repr(result)} (a {type(result).__name__}); {remedy}"
-        )
-    warn(f"{name} returned {doubt}")
+    raise JobDefinitionError(f"{name} returned {short_repr(result)} (a {type(result).__name__}); {remedy}")
 
 
 def items_of(pairs: Any) -> Iterable[Pair]:

@@ -7,7 +7,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
-from mapreduce import Csv, Parquet, read, session, steps
+from mapreduce import Csv, JobError, Parquet, read, session, steps
 from mapreduce.steps import csv_fields
 
 
@@ -26,11 +26,13 @@ def test_a_count_skips_blank_fields_whatever_else_is_computed(path, more, plain)
     assert Path(f"{path}.out/part-00000").read_text().startswith("2")
 
 
-def test_a_key_that_a_result_turns_into_numbers_gets_a_warning(path, capsys):
+def test_a_key_that_a_result_turns_into_numbers_is_refused(path):
     read(path, Csv()).aggregate({"n": "count"}, by="code").collect()
-    assert not capsys.readouterr().err
-    read(path, Csv()).aggregate({"max": ("max", "code")}, by="code").collect()
-    assert "007, 7 and 7.0 are one group" in capsys.readouterr().err
+    summed = {"sum": ("sum", "code")}
+    for rows in (read(path, Csv()), read(path, Csv()).map(dict)):
+        with pytest.raises(JobError, match=r"007, 7 and 7\.0 would be one group"):
+            rows.aggregate(summed, by="code").collect()
+    assert read(path, Csv()).map(lambda _: {"code": 7}).aggregate(summed, by="code").count() == 1
 
 
 def test_numbers_that_are_compared_as_text_for_another_declared_column_get_a_warning(path, capsys):

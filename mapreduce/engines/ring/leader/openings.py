@@ -24,6 +24,7 @@ from mapreduce.engines.ring.replicas.placement import TargetLists, draw_target_l
 from mapreduce.fallback_counts import why_nothing_works
 from mapreduce.packing.specs.spec import JobPlan, PackedColumn, too_many_runs
 from mapreduce.packing.specs.task_counts import too_many_tasks
+from mapreduce.records.columns.none_results import forgotten_returns
 from mapreduce.records.shuffle.partitioner import borders_of
 from mapreduce.records.values.columns import pack_column, unpack_column
 from membership.view import View
@@ -57,6 +58,8 @@ def changes_after(
             break
         change: Change
         if following == len(graph):
+            if failure := _empty_by_mistake(graph.plan, record):
+                break
             change = Finish(stages=len(graph), at_s=at_s)
         elif following < len(record.stages):
             opened = record.stages[following]
@@ -145,6 +148,13 @@ def _borders(samples: Mapping[int, PackedColumn], partitions: int) -> PackedColu
     borders = borders_of(keys, partitions)
     form, data = pack_column(borders)
     return PackedColumn(form=form, data=data)
+
+
+def _empty_by_mistake(plan: JobPlan, record: JobRecord) -> Failure | None:
+    """Keep a forgotten `return` from replacing an output."""
+    reused = () if plan.reuse is None else plan.reuse.tally
+    problems = forgotten_returns(record.counters, reused) if plan.out_format else []
+    return Failure(kind="JobDefinitionError", message=problems[0]) if problems else None
 
 
 def _exceeded_limit(graph: StageGraph, record: JobRecord) -> Failure | None:

@@ -16,7 +16,7 @@ from typing import (
 
 from mapreduce.interfaces.datasets.api import verbs
 from mapreduce.interfaces.datasets.api.acting import action
-from mapreduce.interfaces.datasets.api.lost_order import check_order
+from mapreduce.interfaces.datasets.api.lost_order import in_sorted_order
 from mapreduce.interfaces.datasets.api.node_building import (
     check_rows,
 )
@@ -87,12 +87,12 @@ class ActionMethods(OutputMethods, Generic[T_co]):
         ['a', 'b']
         """
         check_rows("take", n)
-        check_order(self._node, "take")
+        node = in_sorted_order(self._node, "take")
         with action() as session:
             from mapreduce.interfaces.datasets.running import actions
 
             actions.check_gives_rows(self._node)
-            return actions.take(session, self._node, n)
+            return actions.take(session, node, n)
 
     def show(self, n: int = 10) -> None:
         """Print the first `n` rows as a table, with the type of each column. It reads as much as `take`.
@@ -107,12 +107,12 @@ class ActionMethods(OutputMethods, Generic[T_co]):
         from mapreduce.interfaces.datasets.columns.showing import rows_text
 
         check_rows("show", n)
-        check_order(self._node, "show")
+        node = in_sorted_order(self._node, "show")
         with action() as session:
             from mapreduce.interfaces.datasets.running import actions
 
             actions.check_gives_rows(self._node)
-            print(rows_text(actions.take(session, self._node, n), known.columns_of(self._node)))
+            print(rows_text(actions.take(session, node, n), known.columns_of(self._node)))
 
     def collect(self, *, pickled: bool = False) -> list[T_co]:
         """Compute all rows, and return them as a list. If they may not fit in memory, iterate instead.
@@ -150,7 +150,8 @@ class ActionMethods(OutputMethods, Generic[T_co]):
         with action() as session:
             from mapreduce.interfaces.datasets.running import actions
 
-            return sum(counted["rows"] for counted in actions.rows(session, verbs.counted(self._node)))
+            with actions.for_side_effects(session):
+                return sum(counted["rows"] for counted in actions.rows(session, verbs.counted(self._node)))
 
     def reduce(self: ActionMethods[T], f: Callable[[T, T], T]) -> T:
         """Combine all rows into one value, and return it, as `functools.reduce` does.
@@ -221,7 +222,8 @@ class ActionMethods(OutputMethods, Generic[T_co]):
         with action() as session:
             from mapreduce.interfaces.datasets.running import actions
 
-            return actions.counters(session, self._node)
+            with actions.for_side_effects(session):
+                return actions.counters(session, self._node)
 
 
 def _holding(_dataset: ActionMethods[T], rows: Iterator[T]) -> Iterator[T]:

@@ -22,7 +22,7 @@ from typing import (
 from mapreduce.interfaces.datasets import verb_functions
 from mapreduce.interfaces.datasets.api import node_building, summaries, verbs
 from mapreduce.interfaces.datasets.api.acting import action
-from mapreduce.interfaces.datasets.api.lost_order import check_order, shuffled
+from mapreduce.interfaces.datasets.api.lost_order import in_sorted_order, shuffled, shuffled_by_distinct
 from mapreduce.interfaces.datasets.api.node_building import (
     Columns,
     How,
@@ -39,6 +39,7 @@ from mapreduce.interfaces.datasets.columns import known
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Lease, Node, Sorting, United, kept
 from mapreduce.interfaces.datasets.running.rechecking import calling_line
 from mapreduce.interfaces.datasets.sources.source_nodes import files_node, items_node
+from mapreduce.interfaces.datasets.verb_functions import ONLY_COLUMN
 from mapreduce.records.columns.plain_rows import names_of
 from mapreduce.records.values.columns import short_repr
 
@@ -358,6 +359,8 @@ class Dataset(TotalMethods[T_co]):
     def distinct(self, key: verbs.Key = None, *, partitions: int | None = None) -> Dataset[T_co]:
         """Remove duplicates, keeping the first row of each. This is a shuffle, so the order changes.
 
+        Behind a `sort`, `take`, `limit` and `show` still give the first rows in that order.
+
         >>> sorted(rr.items(["To", "be", "to"]).distinct(str.lower))
         ['To', 'be']
 
@@ -368,7 +371,7 @@ class Dataset(TotalMethods[T_co]):
                 MiB of input, up to 256.
         """
         check_partitions("distinct", partitions)
-        node = shuffled(verbs.distinct(self._node, key, partitions), self._node, "distinct")
+        node = shuffled_by_distinct(verbs.distinct(self._node, key, partitions), self._node, key, partitions)
         return self._of_same(self._naming(node, verbs.key_names("distinct", key)))
 
     def sort(
@@ -387,11 +390,12 @@ class Dataset(TotalMethods[T_co]):
             partitions: It sets the number of reduce tasks, and so of parts. The default is one for each 16
                 MiB of input, up to 256.
         """
-        from mapreduce.interfaces.datasets.columns import by_name
+        from mapreduce.interfaces.datasets.columns import by_name, ordered
 
         check_partitions("sort", partitions)
         names = verbs.key_names("sort", key)
-        node = by_name.sorted_by(self._node, key, reverse, partitions)
+        rows = ordered.comparable(self._node, (ONLY_COLUMN,) if key is None else names, "sort")
+        node = by_name.sorted_by(rows, key, reverse, partitions)
         node.sorting = Sorting()
         return self._of_same(self._naming(node, names))
 
@@ -405,8 +409,7 @@ class Dataset(TotalMethods[T_co]):
         ['a', 'b']
         """
         check_rows("limit", n)
-        check_order(self._node, "limit")
-        node = verbs.limited(self._node, n)
+        node = verbs.limited(in_sorted_order(self._node, "limit"), n)
         if node.sorting and node.sorting.undone_by:  # the user knows now
             node.sorting = None
         return self._of_same(node)
@@ -548,11 +551,12 @@ class Dataset(TotalMethods[T_co]):
         Returns:
             A dataset with one dict for each group: the columns of `by`, and then the results.
         """
-        from mapreduce.interfaces.datasets.columns import by_name
+        from mapreduce.interfaces.datasets.columns import by_name, ordered
 
         key = names_of("by", by)
         check_partitions("aggregate", partitions, has_groups=bool(key) or summaries.counts_distinct(results))
-        node = by_name.aggregated(self._node, results, key, partitions)
+        rows = ordered.comparable(self._node, ordered.extremes_in(results), "aggregate")
+        node = by_name.aggregated(rows, results, key, partitions)
         node = self._naming(node, summaries.named_in(results, key))
         node = self._summary(node, key, "aggregate")
         return self._of(known.derived(node, partial(known.aggregated, dict(results), key), self._node))
@@ -574,12 +578,13 @@ class Dataset(TotalMethods[T_co]):
             smallest: True keeps the smallest values instead.
             partitions: The groups are divided among this many reduce tasks.
         """
-        from mapreduce.interfaces.datasets.columns import by_name
+        from mapreduce.interfaces.datasets.columns import by_name, ordered
 
         check_flag("top: smallest", smallest)
         key = names_of("by", by)
         check_partitions("top", partitions, has_groups=bool(key))
-        node = by_name.top(self._node, n, column, key, smallest=smallest, partitions=partitions)
+        rows = ordered.comparable(self._node, (column,), "top")
+        node = by_name.top(rows, n, column, key, smallest=smallest, partitions=partitions)
         node = self._naming(node, (*key, column))
         node.picked_from = (self._node,)
         return self._of(self._summary(node, key, "top"))
@@ -704,7 +709,7 @@ def read(
 def items(values: Iterable[T], *, per_task: int | None = None) -> Dataset[T]:
     """Return values from memory as a dataset. They are pickled for the workers.
 
-    A pandas index becomes a column, unless it holds unnamed integers or a column has its name.
+    A pandas index becomes a column, unless it holds unnamed integers or repeats the column of its name.
 
     >>> rr.items({"a": 1, "b": 2}.items()).collect()
     [('a', 1), ('b', 2)]

@@ -101,6 +101,21 @@ def key_names(method: str, key: Key) -> Names:
     return names
 
 
+def key_call(parent: Node, method: str, key: Key, by_value: ByValue = None) -> Call | None:
+    """Return what computes the key of a row; None if that is the row itself."""
+    if key is None:
+        return by_value and Call(method, by_value(None), is_ours=True)
+    if names := key_names(method, key):
+        from mapreduce.interfaces.datasets.columns import sampled
+
+        optional = named_columns.optional_fields(parent, names)
+        function = named_columns.key_function(names, optional, is_single=isinstance(key, str))
+        if method != "sort":
+            sampled.check_keys(parent, names)
+        return Call(method, by_value(function) if by_value else function, is_ours=True)
+    return Call.of(method, key)
+
+
 def _keyed(
     parent: Node,
     method: str,
@@ -109,20 +124,11 @@ def _keyed(
     reverse: tuple[bool, ...] = (),
     by_value: ByValue = None,
 ) -> Mapped:
-    if key is None:
-        of_rows = by_value and Call(method, by_value(None), is_ours=True)
-        return own(parent, "map", of_tasks.Keyed(of_rows, purpose, reverse), f"{method}()")
-    if names := key_names(method, key):
-        from mapreduce.interfaces.datasets.columns import sampled
-
-        optional = named_columns.optional_fields(parent, names)
-        function = named_columns.key_function(names, optional, is_single=isinstance(key, str))
-        if method != "sort":
-            sampled.check_keys(parent, names)
-        call = Call(method, by_value(function) if by_value else function, is_ours=True)
-        return own(parent, "map", of_tasks.Keyed(call, purpose, reverse), f"{method}({key!r})")
-    call = Call.of(method, key)
-    return _users(parent, "map", of_tasks.Keyed(call, purpose, reverse), call)
+    call = key_call(parent, method, key, by_value)
+    keyed = of_tasks.Keyed(call, purpose, reverse)
+    if call is None or call.is_ours:
+        return own(parent, "map", keyed, f"{method}({'' if key is None else repr(key)})")
+    return _users(parent, "map", keyed, call)
 
 
 def _per_row(call: Call, function: Callable[..., Any]) -> Stage:

@@ -52,6 +52,7 @@ __all__ = [
     "check_caches",
     "in_order",
     "kept",
+    "table_calls",
     "used_columns",
 ]
 
@@ -68,9 +69,17 @@ class Form(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Sorting:
-    """A sort before a node. `undone_by` names the first shuffle since, with its location."""
+    """A sort before a node; see `api.lost_order`.
+
+    Attributes:
+        undone_by: It names the first shuffle since, with its location.
+        is_grouped: A verb since has made groups of the rows.
+        twin: If the last shuffle was a `distinct`, this builds its rows in the order of the sort.
+    """
 
     undone_by: str = ""
+    is_grouped: bool = False
+    twin: Callable[[], Node | None] | None = None
 
 
 # No repr: that of a long loop would include all its rounds.
@@ -119,6 +128,7 @@ class Read(Node):
 
     Attributes:
         has_optional_fields: Its rows are JSON objects, which may lack a field that others have.
+        ordered_columns: It has the categories of each column of `items` whose order its rows lack.
         row_changes: Each finds ways in which its rows differ from those of 0.14; see `row_changes`.
         layouts_on_peers: It lists the columns of the Parquet files that only peers can open. It is None until
             an action has asked for them.
@@ -131,6 +141,7 @@ class Read(Node):
     inputs: OwnInputs
     reader: Any
     has_optional_fields: bool = False
+    ordered_columns: Mapping[str, tuple[Any, ...]] = field(default_factory=dict)
     row_changes: tuple[Callable[[], Iterable[RowChange]], ...] = ()
     layouts_on_peers: tuple[tuple[tuple[str, ...], bytes], ...] | None = None
     folder_names: tuple[str, ...] = ()
@@ -324,6 +335,17 @@ def kept(
 def cached_stages(ends: Iterable[Node]) -> list[Stage]:
     """Return the stages with `cache=` of these nodes, and of all before them."""
     return [node.stage for node in in_order(ends) if isinstance(node, Mapped) and node.stage.cached]
+
+
+def table_calls(nodes: Iterable[Node]) -> list[Call]:
+    """Return the user's functions of tables in these nodes."""
+    calls: list[Call] = []
+    for node in nodes:
+        if isinstance(node, Mapped) and node.stage.call.takes_tables:
+            calls.append(node.stage.call)
+        elif isinstance(node, Grouped):
+            calls += getattr(node.step.reducer, "table_calls", ())
+    return calls
 
 
 def check_caches(ends: Iterable[Node]) -> None:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from importlib import import_module
 from itertools import islice
@@ -22,7 +23,6 @@ from mapreduce.interfaces.datasets.compiling.compiler import Compiler
 from mapreduce.interfaces.datasets.compiling.flows import Flow
 from mapreduce.interfaces.datasets.logical.nodes import (
     Form,
-    Grouped,
     Joined,
     Kept,
     Mapped,
@@ -30,6 +30,7 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     Read,
     cached_stages,
     in_order,
+    table_calls,
 )
 from mapreduce.interfaces.datasets.planning import Action
 from mapreduce.interfaces.datasets.running.groundwork import (
@@ -48,7 +49,7 @@ from mapreduce.own_inputs import Items, Window
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.planned import Keep
 from mapreduce.records.columns import require_arrow
-from mapreduce.records.columns.none_results import check_returns, holding_none_warnings, none_warnings
+from mapreduce.records.columns.none_results import check_results, check_returns, held_results, none_warnings
 from mapreduce.records.columns.plain_rows import rows_among_pairs
 from mapreduce.records.columns.table import Table
 from mapreduce.records.values.pickled import pickling
@@ -61,6 +62,7 @@ __all__ = [
     "data_frame",
     "flowing_rows",
     "for_each_part",
+    "for_side_effects",
     "is_maps_of_files",
     "rows",
     "table",
@@ -73,12 +75,17 @@ TAKEN_ITEMS = 4096
 
 def check_gives_rows(*ends: Node) -> None:
     """Raise `JobDefinitionError` if rows are to come from a function of tables that can only return None."""
-    for node in in_order(ends):
-        if isinstance(node, Mapped) and node.stage.call.takes_tables:
-            check_returns(node.stage.call.function, node.stage.call.place)
-        elif isinstance(node, Grouped):
-            for call in getattr(node.step.reducer, "table_calls", ()):
-                check_returns(call.function, call.place)
+    for call in table_calls(in_order(ends)):
+        check_returns(call.function, call.place)
+
+
+@contextmanager
+def for_side_effects(session: Session) -> Iterator[None]:
+    """Enclose an action that uses no rows. If a function of tables has given none, it only warns."""
+    with held_results() as counts:
+        yield
+    for line in none_warnings(counts):
+        session.tell(line)
 
 
 def _rows_in(blocks: Iterator[tuple[int, bytes]], flow: Flow, opens_pickles: bool) -> Iterator[Any]:
@@ -214,7 +221,7 @@ def take(
     work = Groundwork(session, [node], pickled=pickled, feeds_job=feeds_job, stops_behind=first)
     limit = count if feeds_job else 0
     computes_all = bool(cached_stages([first]))  # a shuffle follows the cache
-    with one_action(None if computes_all else limit), work, holding_none_warnings() as counts:
+    with one_action(None if computes_all else limit), work, held_results() as counts:
         window = Window(0, 1) if isinstance(first, Read) and not reads_stdin([first]) else None
         if window is not None and (cached_stages([node]) or _overlaps_on_files(node)):
             found = _tried_rows(session, work, node, count, opens_pickles=pickled or session.pickled)
@@ -235,8 +242,7 @@ def take(
             if window is None or window.stop >= window.total:
                 break
             window = Window(window.stop, 2 * window.stop + 1)
-    for line in none_warnings(counts):
-        session.tell(line)
+    check_results(counts)
     return found
 
 

@@ -49,6 +49,7 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     United,
     check_caches,
     in_order,
+    table_calls,
 )
 from mapreduce.interfaces.datasets.logical.row_changes import remember_inputs
 from mapreduce.interfaces.datasets.planning import Action, Plan, plan
@@ -63,6 +64,7 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import Window
 from mapreduce.planned import Keep, PlannedStep
 from mapreduce.records import readers
+from mapreduce.records.columns.none_results import check_results
 from mapreduce.reports.report.result import Result
 from mapreduce.system.work_directory import WorkDirectory
 
@@ -102,6 +104,10 @@ def _nodes_of_job(session: Session, ends: Sequence[Node]) -> list[Node]:
         return node.parents[:1] if isinstance(node, Joined) and node.broadcast else node.parents
 
     return in_order(ends, parents_of)
+
+
+def _nodes_of_step(keep: Kept) -> list[Node]:
+    return in_order(keep.parents, lambda node: () if isinstance(node, Kept) else node.parents)
 
 
 def find_layouts(session: Session, ends: Sequence[Node], *, writes_parquet: bool = False) -> None:
@@ -214,12 +220,19 @@ class Groundwork:
     def begin(self) -> None:
         """Warn of the calls that the job repeats. A `with` statement does that, and calls `succeed`."""
         remember_inputs(self._ends)
+        self._check_stored_results()
         if self._session.options.get("keep") or self._session.options.get("limit"):
             return  # the job may leave rows out, or reuse their results
         nodes = _nodes_of_job(self._session, self._ends)
         warn_of_repeats(self._ends, nodes)
         last = self._stops_behind
         self._whole_nodes = nodes if last is None else _nodes_of_job(self._session, [last])
+
+    def _check_stored_results(self) -> None:
+        """An earlier action may have kept the missing rows of a function that forgot its `return`."""
+        for node in filter(self._is_stored, _nodes_of_job(self._session, self._ends)):
+            if isinstance(node, Kept) and table_calls(_nodes_of_step(node)):
+                check_results(self._session.kept.counters(node.keep.id))
 
     def succeed(self) -> None:
         """Remember the functions that have had all their rows."""

@@ -10,11 +10,12 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.engines.local.results import Part
-from mapreduce.errors import BadValue
+from mapreduce.errors import BadValue, JobDefinitionError
 from mapreduce.interfaces.datasets.chains import Chain, pairs_of_block
 from mapreduce.interfaces.datasets.planning import Plan
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.planned import STORED_BYTES_COUNTER, PlannedJob, PlannedStep
+from mapreduce.records.columns.none_results import check_results, held_results
 from mapreduce.records.values.pickled import pickling
 from mapreduce.reports.report.result import Result
 from mapreduce.slices import SplitsChanged
@@ -29,6 +30,18 @@ __all__ = ["measured_bytes", "run_plan", "weighed_table"]
 def run_plan(session: Session, planned: Plan[Any], **further: Any) -> Result:
     """Like `Session.run`, with further options. An `on_part` among them may get a part for each slice."""
     options = {**planned.options, **further}
+    with held_results() as counts:
+        result = _run(session, planned, options)
+    try:
+        if options.get("output") is None:  # the engine has checked that before it published it
+            check_results(counts)
+    except JobDefinitionError:
+        result.close()
+        raise
+    return result
+
+
+def _run(session: Session, planned: Plan[Any], options: dict[str, Any]) -> Result:
     has_delivered = False
 
     def on_part(number: int, part: Part) -> None:

@@ -20,13 +20,13 @@ from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns import has_arrow
+from mapreduce.records.columns.categories import drop_order, on_dropped_order
 from mapreduce.records.columns.table import is_table
 from mapreduce.records.inputs.names import codec_of, is_url
 from mapreduce.records.inputs.split_planning import expand, paths_of
 from mapreduce.records.inputs.streams import first_bytes
 from mapreduce.records.readers import Text
 from mapreduce.records.values.columns import short_repr
-from mapreduce.system.warning_lines import warn
 
 __all__ = ["files_node", "format_ending", "items_node"]
 
@@ -90,14 +90,18 @@ def items_node(values: Iterable[Any], per_task: int | None, *, is_ours: bool = F
         raise TypeError(
             f"items({short_repr(values)}): expected a list of values; rows of files come from read()"
         )
+    ordered: dict[str, tuple[Any, ...]] = {}
     if hasattr(values, "columns") or hasattr(values, "column_names"):
-        values = _rows_of_table(values)
+        with on_dropped_order(lambda name, categories: ordered.update({name: tuple(categories)})):
+            values = _rows_of_table(values)
     held: Sequence[Any] = values if isinstance(values, range) else list(values)
     given = Items(
         held, per_task or -(-len(held) // MAX_ITEM_TASKS) or 1, may_vary=per_task is None, is_ours=is_ours
     )
     inputs = OwnInputs(items=given, has_chosen_tasks=per_task is not None)
-    return Read(inputs=inputs, reader=Records(), find_columns=partial(columns_of_items, held))
+    return Read(
+        inputs=inputs, reader=Records(), find_columns=partial(columns_of_items, held), ordered_columns=ordered
+    )
 
 
 def _rows_of_table(table: Any) -> Iterable[Any]:
@@ -126,7 +130,10 @@ def _rows_of_pandas(frame: Any) -> list[Any]:
     for name, column in frame.items():
         namesakes = (one for one in levels if name is not None and one.name == name)
         if name in frame.index.names and not all(column.array.equals(one.array) for one in namesakes):
-            warn(f"items: the index {name!r} is dropped, as a column has its name; rename one to keep both")
+            raise TypeError(
+                f"items: the index {name!r} differs from the column of that name; rename one, or drop the "
+                "index with reset_index(drop=True)"
+            )
         if getattr(column.dtype, "ordered", False):
-            warn(f"items: column {name!r} loses the order of its categories; to keep it, store their codes")
+            drop_order(name, column.cat.categories.tolist())
     return list(frame.astype(object).where(frame.notna(), None).to_dict("records"))

@@ -30,10 +30,6 @@ class Total(NamedTuple):
     amount: int
 
 
-class Precise(datetime):
-    nanosecond = 7
-
-
 @pytest.fixture
 def told(capsys: pytest.CaptureFixture[str]) -> Told:
     forget_warnings()
@@ -71,29 +67,81 @@ def test_a_column_type_that_python_rows_lose_is_warned_of(told: Told, column: An
 
 
 def test_an_unknown_extension_type_is_warned_of(told: Told) -> None:
-    rows = stored(pa.array([648]), **{"ARROW:extension:name": "calendar.month"})
-    assert rows.collect() == [{"c": 648}]
-    assert "column 'c' has the type calendar.month" in told()
+    rows = stored(pa.array([b"shape"]), **{"ARROW:extension:name": "geo.shape"})
+    assert rows.collect() == [{"c": b"shape"}]
+    assert "column 'c' has the type geo.shape" in told()
 
 
-@pytest.mark.parametrize("ordered", [False, True])
-def test_a_lost_order_of_categories_is_warned_of(told: Told, ordered: bool) -> None:
-    rows = stored(pa.DictionaryArray.from_arrays([0, 1], ["low", "high"], ordered=ordered))
-    assert rows.aggregate({"most": ("max", "c")}).collect() == [{"most": "low"}]
-    assert ("loses the order of its categories" in told()) == ordered
+def test_a_period_in_a_table_is_refused_once_it_is_used() -> None:
+    pd = pytest.importorskip("pandas")
+    frame = pd.DataFrame({"month": pd.period_range("2026-01", periods=2, freq="M"), "n": [1, 2]})
+    frame.to_parquet("in")
+    rows = rr.read_parquet("in")
+    used = (rows.collect, rows.map(lambda row: str(row["month"])).collect, lambda: rows.write_csv("out"))
+    for action in (*used, rows.aggregate({"n": "count"}, by="month").collect):
+        with pytest.raises(rr.JobError, match=r"pandas\.period"):
+            action()
+    with pytest.raises(rr.JobError, match="month"):
+        rows.max("month")
+    assert (rows.sum("n"), rows.count(), rows.map(lambda row: row["n"]).collect()) == (3, 2, [1, 2])
+    assert rows.select("n").collect() == [{"n": 1}, {"n": 2}]
+    assert rr.items(frame).max("n") == 2
 
 
-@pytest.mark.parametrize(
-    ("row", "words"), [({}, "may be lost"), ({"t": time(1, tzinfo=UTC)}, "lose their zone")]
-)
-def test_rows_that_a_table_cannot_hold_are_warned_of(told: Told, row: Any, words: str) -> None:
-    rr.items([row]).to_arrow()
-    assert words in told()
+@pytest.mark.parametrize("source", ["items", "arrow", "parquet", "function"])
+def test_ordered_categories_are_refused_only_where_they_are_compared(source: str) -> None:
+    pd = pytest.importorskip("pandas")
+    frame = pd.DataFrame({"level": ["low", "high"], "grade": ["a", "b"]})
+    frame = frame.astype({name: pd.CategoricalDtype(frame[name], ordered=True) for name in frame})
+    frame.to_parquet("in")
+    rows = {
+        "items": rr.items(frame).map(dict).keep(),
+        "arrow": rr.items(pa.table(frame)),
+        "parquet": rr.read_parquet("in"),
+        "function": rr.items([{"n": 1}]).map_tables(lambda _: frame),
+    }[source]
+    for compare in (lambda: rows.max("level"), rows.sort("level").collect, rows.top(1, "level").collect):
+        with pytest.raises(rr.JobError, match="column 'level' holds ordered categories"):
+            compare()
+    assert rows.aggregate({"best": ("max", "grade")}, by="level").count() == 2
+    assert rows.map(lambda row: {"level": ["low", "high"].index(row["level"])}).max("level") == 1
 
 
-def test_lost_nanoseconds_are_warned_of(told: Told) -> None:
-    rr.items([1]).map(lambda _: Precise(2024, 6, 1)).collect()
-    assert "loses its nanoseconds" in told()
+def test_rows_without_columns_are_warned_of(told: Told) -> None:
+    rr.items([{}]).to_arrow()
+    assert "may be lost" in told()
+
+
+def test_a_time_of_day_keeps_its_zone_or_is_refused() -> None:
+    pytest.importorskip("pandas")
+    rows = rr.items([{"t": time(1, tzinfo=UTC)}])
+    with pytest.raises(rr.JobError, match=r"datetime\.time in a table would lose its time zone"):
+        rows.to_arrow()
+    assert rows.to_pandas()["t"][0] == time(1, tzinfo=UTC)
+
+
+@pytest.mark.parametrize("zone", [None, "UTC"])
+def test_nanoseconds_pass_a_shuffle_and_reach_a_table(zone: str | None) -> None:
+    pd = pytest.importorskip("pandas")
+    counts = [1000, 1, 2, -1, 1]
+    frame = pd.DataFrame({"at": [pd.Timestamp(n, tz=zone) for n in counts], "took": pd.to_timedelta(counts)})
+    rows = rr.items(frame, per_task=1)
+    assert (
+        rows.aggregate({"n": "count"}, by="at").count()
+        == rows.aggregate({"n": "count"}, by="took").count()
+        == 4
+    )
+    assert rows.keep().to_pandas().to_dict() == frame.to_dict()
+    assert rr.items([*frame.to_dict("records"), {"at": pd.NaT}], per_task=9).to_arrow()["at"].null_count == 1
+
+
+def test_labels_in_an_unnamed_index_are_refused_and_row_numbers_dropped() -> None:
+    pytest.importorskip("pandas")
+    rows = rr.items([{"shop": "a", "n": 1}, {"shop": "a", "n": 2}], per_task=2)
+    with pytest.raises(rr.JobError, match=r"unnamed index.*reset_index"):
+        rows.map_tables(lambda table: [table.to_pandas().describe()]).collect()
+    last = rows.map_tables(lambda table: table.to_pandas().set_index("shop", append=True).iloc[[1]])
+    assert last.collect() == [{"shop": "a", "n": 2}]
 
 
 @pytest.mark.parametrize("broadcast", [False, True])
@@ -261,13 +309,15 @@ class Word(str):
         return self.upper()
 
 
-@pytest.mark.parametrize(("kind", "warns"), [(Defaults, True), (Loud, True), (Word, False)])
-def test_a_subclass_that_loses_its_behaviour_is_warned_of(told: Told, kind: type, warns: bool) -> None:
-    rr.items([1]).map(lambda _: kind()).keep().count()
-    assert (f"{kind.__name__} arrives as a plain" in told()) == warns
+@pytest.mark.parametrize(("kind", "arrives_as"), [(Defaults, Defaults), (Loud, Loud), (Word, str)])
+def test_a_subclass_keeps_its_behaviour_and_is_written_as_its_base(kind: type, arrives_as: type) -> None:
+    rows = rr.items([1]).map(lambda _: kind()).keep()
+    assert rows.map(lambda row: type(row).__name__).collect() == [arrives_as.__name__]
+    rows.write_json("out")
+    assert rr.read("out").collect() == ["{}" if kind is Defaults else '""']
 
 
 def test_a_first_line_that_is_an_array_needs_no_warning(told: Told, tmp_path: Path) -> None:
     (tmp_path / "a.jsonl").write_text("[1, 2]\n[3]\n")
     assert rr.read(str(tmp_path / "a.jsonl"), rr.JsonLines()).keep().collect() == [[1, 2], [3]]
-    assert "arrives as a plain" not in told()
+    assert not told()

@@ -1,6 +1,7 @@
 """A function of tables without `return` does not empty an output unnoticed."""
 
 import os
+from functools import partial
 from typing import Any
 
 import pytest
@@ -43,10 +44,30 @@ def test_side_effects_need_no_result(sales: Any, capfd: Any) -> None:
     assert "None" not in capfd.readouterr().err
 
 
-def test_none_in_every_call_gives_one_warning(sales: Any, capfd: Any) -> None:
-    assert sales.group_tables(lambda table: table and None, "shop").collect() == []
-    assert sales.map_tables(lambda table: table and None).take(1) == []
-    assert capfd.readouterr().err.count("returned None in every call") == 2
+def test_none_in_every_call_fails_and_the_old_output_stays(sales: Any, capfd: Any) -> None:
+    sales.write_parquet("out")
+    mapped = sales.map_tables(lambda table: table and None)
+    kept = mapped.keep()
+    assert kept.count() == 0
+    assert capfd.readouterr().err.count("returned None in every call") == 1
+    for rows in (mapped, kept, sales.group_tables(lambda table: table and None, "shop")):
+        writes = (rows.write_parquet, rows.write_csv, rows.write_files)
+        for action in (rows.collect, rows.show, *(partial(one, "out", overwrite=True) for one in writes)):
+            with pytest.raises(rr.JobError, match="returned None in every call"):
+                action()
+    assert rr.read_parquet("out").count() == 3
+
+
+@pytest.mark.slow
+def test_a_ring_publishes_no_output_of_such_a_function(sales: Any) -> None:
+    with rr.LocalSwarm(3, slots=1) as on, rr.session(on=on):
+        sales.write_parquet("ring:sales")
+        stored = rr.read_parquet("ring:sales")
+        sales.write_parquet("out")
+        for path in ("ring:sales", "out"):
+            with pytest.raises(rr.JobError, match="returned None in every call"):
+                stored.map_tables(lambda table: table and None).write_parquet(path, overwrite=True)
+        assert stored.count() == rr.read_parquet("out").count() == 3
 
 
 def test_none_in_some_calls_drops_rows_silently(sales: Any, capfd: Any) -> None:

@@ -157,10 +157,8 @@ def test_items_names_what_a_pandas_table_loses(capsys: pytest.CaptureFixture[str
     rr.items(frame.set_index(["city", "city"], drop=False))
     rr.items(pd.DataFrame({None: [5, 6], 1.5: [1, 2], "a": [1, 2]}))
     assert capsys.readouterr().err == ""
-    rr.items(frame.groupby("city").agg({"city": "count"}))
-    assert "the index 'city' is dropped" in capsys.readouterr().err
-    rr.items(pd.DataFrame({"size": pd.Categorical(["low"], ["low", "high"], ordered=True)}))
-    assert "'size' loses the order" in capsys.readouterr().err
+    with pytest.raises(TypeError, match="the index 'city' differs from the column"):
+        rr.items(frame.groupby("city").agg({"city": "count"}))
 
 
 def test_explain_gives_the_number_of_tasks_that_read_items() -> None:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import itertools
 from collections.abc import Callable
+from operator import itemgetter
 from pathlib import Path
+from random import Random
 from typing import Any
 
 import pytest
@@ -95,29 +97,68 @@ def test_chosen_tasks_and_functions_without_state_get_no_warning(said: Said) -> 
     assert not said()
 
 
-UNDOING: dict[str, Callable[[Rows], Rows]] = {
-    "distinct": lambda rows: rows.distinct("player").map(dict),
+GROUPING: dict[str, Callable[[Rows], Rows]] = {
     "group_by": lambda rows: rows.filter(bool).group_by("player"),
     "aggregate": lambda rows: rows.aggregate({"games": "count"}, by="player"),
-    "join": lambda rows: rows.keep().join(rr.items([{"player": "a"}]), "player"),
+}
+MOVING: dict[str, Callable[[Rows], Rows]] = {
+    "distinct": lambda rows: rows.distinct("player").keep(),
+    "join": lambda rows: rows.keep().join(rr.items([{"player": "a"}]), "player").distinct(),
     "repartition": lambda rows: rows.repartition(2),
 }
 
 
-@pytest.mark.parametrize("verb", UNDOING)
-def test_limit_warns_of_a_shuffle_that_undoes_its_sort(verb: str, said: Said) -> None:
-    UNDOING[verb](rr.items(GAMES).sort("points")).limit(2).limit(1)
+@pytest.mark.parametrize("verb", GROUPING)
+def test_limit_warns_of_groups_whose_rows_were_sorted(verb: str, said: Said) -> None:
+    GROUPING[verb](rr.items(GAMES).sort("points")).limit(2).limit(1)
     (line,) = said().splitlines()
     assert line.startswith(f"warning: {verb} at ")
 
 
-def test_take_and_show_warn_until_the_rows_are_sorted_again(said: Said) -> None:
-    best = rr.items(GAMES).sort("points", reverse=True).distinct("player")
-    assert best.sort("points", reverse=True).take(2) == best.top(2, "points").take(2) == [GAMES[2], GAMES[4]]
-    rr.items(GAMES).distinct("player").limit(2)
-    rr.items(GAMES).sort("points").join(best, "player", broadcast=True).repartition(1).limit(2)
+@pytest.mark.parametrize("verb", MOVING)
+def test_the_first_rows_of_an_undone_sort_are_refused(verb: str, said: Said) -> None:
+    rows = MOVING[verb](rr.items(GAMES).sort("points"))
+    for first in (rows.limit, rows.take, rows.show):
+        with pytest.raises(rr.JobError, match=f"^{verb} at .* undoes the order of the sort"):
+            first(2)
+    assert rows.sort("points").take(1) == rows.top(1, "points", smallest=True).take(1)
+    rr.items(GAMES).sort("points").join(rows, "player", broadcast=True).repartition(1).limit(2)
     assert not said()
-    best.take(2)
-    assert "so take gives arbitrary rows" in said()
-    best.show(2)
-    assert "so show gives arbitrary rows" in said()
+
+
+def firsts(rows: list[Any], key: Callable[[Any], Any]) -> list[Any]:
+    found: dict[Any, Any] = {}
+    for row in rows:
+        found.setdefault(key(row), row)
+    return list(found.values())
+
+
+@pytest.mark.parametrize("source", ["items", "csv", "parquet"])
+def test_distinct_gives_take_the_order_of_its_sort_also_among_ties(source: str, said: Said) -> None:
+    random = Random(1)
+    games = [{"player": f"p{random.randrange(25)}", "points": random.randrange(6)} for _ in range(80)]
+    rows = rr.items(games, per_task=30)
+    if source != "items":
+        getattr(rows, f"write_{source}")("games")
+        rows = getattr(rr, f"read_{source}")("games")
+    ranked = rows.sort("points", reverse=True, partitions=3)
+    expected = sorted(games, key=itemgetter("points"), reverse=True)
+    best = firsts(expected, itemgetter("player"))
+    assert ranked.distinct("player", partitions=2).take(20) == best[:20]
+    assert ranked.distinct().limit(20).collect() == firsts(expected, repr)[:20]
+    assert (
+        ranked.distinct(lambda row: row["player"]).distinct("points").take(3)
+        == firsts(best, itemgetter("points"))[:3]
+    )
+    names = ranked.map(itemgetter("player")).distinct().filter(lambda name: name > "p2").map(str.upper)
+    assert names.take(4) == [row["player"].upper() for row in best if row["player"] > "p2"][:4]
+    assert not said()
+
+
+def test_the_first_distinct_rows_keep_their_column_types() -> None:
+    pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
+    table = pa.table({"n": pa.array([3, 1, 3, 2], pa.int8())})
+    pq.write_table(table, "in.parquet")
+    for key in ("n", None):
+        first = rr.read_parquet("in.parquet").sort("n").distinct(key).limit(2)
+        assert first.to_arrow().equals(table.take([1, 3]))
