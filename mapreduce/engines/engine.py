@@ -21,6 +21,7 @@ from contextlib import AbstractContextManager, closing, nullcontext
 from typing import TYPE_CHECKING, ClassVar, Protocol, Unpack, cast, runtime_checkable
 
 from mapreduce.errors import UsageError
+from mapreduce.records.inputs.remarks import Hidden
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -95,7 +96,9 @@ class Engine(ABC):
             "remove cache=, or on="
         )
 
-    def sources(self, paths: Sequence[str], *, hidden: bool) -> AbstractContextManager[Sequence[InputSource]]:
+    def sources(
+        self, paths: Sequence[str], *, hidden: Hidden
+    ) -> AbstractContextManager[Sequence[InputSource]]:
         """Lend the files that inputs name, as a job would plan with them."""
         from mapreduce.records.inputs.split_planning import expand
 

@@ -13,6 +13,7 @@ from dataclasses import replace
 from mapreduce.errors import InputError
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_on_peers, is_ring
+from mapreduce.records.inputs.remarks import Hidden
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.readers.lake_tables import with_partition_types
 from mapreduce.records.readers.parquet import Parquet
@@ -21,7 +22,7 @@ from mapreduce.steps.step_readers import SideReaders
 
 
 def with_declared_folders(
-    job: PlannedJob, step: PlannedStep, paths: Sequence[str], *, hidden: bool
+    job: PlannedJob, step: PlannedStep, paths: Sequence[str], *, hidden: Hidden
 ) -> PlannedStep:
     """Return a first step that reads these paths, or the same object if no log declares a type for it."""
     reader = step.reader

@@ -68,20 +68,25 @@ def _client(given: dict[str, Any]) -> FileClient:
     help="How long to keep it  [default: until it is removed].",
 )
 @click.option("--hidden", is_flag=True, help="Put files whose names begin with . or _ too.")
+@click.option(
+    "--underscores",
+    type=click.Choice(["read", "skip"]),
+    help="Whether to put names that begin with _, apart from bookkeeping  [default: they are an error].",
+)
 @_quiet
 @asked_options
-def put(files: tuple[str, ...], name: str, hidden: bool, quiet: bool, **given: Any) -> int:
+def put(files: tuple[str, ...], name: str, quiet: bool, **given: Any) -> int:
     """Put files on the ring, where jobs read them as ring:NAME.
 
     A single FILE is stored as NAME. Several files, or those of a directory, are stored below NAME/ under
     their own names. If NAME ends with a slash, a directory keeps its own name below it too. - is standard
-    input. A directory is read as a job would read it: empty directories, names that begin with . or _, and
-    links to files that are stored anyway are skipped.
+    input. A directory is read as a job would read it: empty directories, names that begin with a dot,
+    bookkeeping such as _SUCCESS, and links to files that are stored anyway are skipped.
 
     Several files do not appear at once.  If the command is interrupted, repeat it: files that are on the
     ring with the same content are skipped, unless they have lost all copies of a block.
     """
-    from mapreduce.records.inputs.remarks import Remarks
+    from mapreduce.records.inputs.remarks import Remarks, hidden_in
     from p2p.cli.file_progress import FileProgress
     from p2p.client.storing.local_files import named_sources
     from p2p.client.storing.many_files import ToPut
@@ -89,7 +94,8 @@ def put(files: tuple[str, ...], name: str, hidden: bool, quiet: bool, **given: A
     if not files:  # click takes a lone argument for NAME, and would ask for the FILE that was given
         raise click.UsageError(f"Missing argument 'NAME': add the name that {name!r} gets on the ring.")
     remarks = Remarks()
-    sources = named_sources(files, name, hidden, remarks)
+    sources = named_sources(files, name, hidden_in(given), remarks)
+    remarks.refuse_undecided(given["underscores"])
     with interruptible(), contextlib.ExitStack() as stack:
         client = stack.enter_context(_client(given))
         spooled = {path: stack.enter_context(_spooled()) for path, _, _ in sources if path == "-"}

@@ -18,6 +18,7 @@ from mapreduce.engines.engine import Engine
 from mapreduce.errors import JobError
 from mapreduce.packing.specs.bounds import MAX_STEPS
 from mapreduce.records.inputs.names import is_ring
+from mapreduce.records.inputs.remarks import Hidden
 from p2p.client.lines import lines_to
 
 if TYPE_CHECKING:
@@ -119,14 +120,16 @@ class RingEngine(Engine):
 
         return RingCaches(lambda: CacheClient(self._keys, self._addresses()))
 
-    def sources(self, paths: Sequence[str], *, hidden: bool) -> AbstractContextManager[Sequence[InputSource]]:
+    def sources(
+        self, paths: Sequence[str], *, hidden: Hidden
+    ) -> AbstractContextManager[Sequence[InputSource]]:
         """Lend the files of the ring if all paths are `ring:` inputs, and else those of this machine."""
         if all(map(is_ring, paths)):
             return self._ring_files(paths, hidden=hidden)
         return super().sources(paths, hidden=hidden)
 
     @contextmanager
-    def _ring_files(self, paths: Sequence[str], *, hidden: bool) -> Iterator[Sequence[InputSource]]:
+    def _ring_files(self, paths: Sequence[str], *, hidden: Hidden) -> Iterator[Sequence[InputSource]]:
         from mapreduce.packing.specs.spec_building import DEFAULTS
         from p2p.client.sending.inputs import RingSources
 

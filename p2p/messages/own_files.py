@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -23,7 +23,7 @@ class ListOwnFiles(Struct, frozen=True, kw_only=True, array_like=True):
     number: UInt
     listing: Hex
     pattern: _Bytes
-    hidden: bool
+    hidden: bool | Literal["_"]
     first: UInt
     split_bytes: UInt = 0
     with_digests: bool = False

@@ -30,6 +30,7 @@ from mapreduce.packing.specs.step_inputs import sources_to_plan
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob, PlannedStep
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.publishing import writing
 from mapreduce.reports.report.job_report import reuse_text
@@ -71,7 +72,7 @@ def plan_only(job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Re
     job, code = configured(job, options, inputs)
     kept = KeptJob(job, None if options["inline"] else code or pack(job), inputs, options)
     with WorkDirectory() as work:
-        sources = sources_to_plan(job, inputs, work, hidden=options["hidden"])
+        sources = sources_to_plan(job, inputs, work, hidden=hidden_in(options))
         return kept.plan(sources, kept.session.directory, "")
 
 

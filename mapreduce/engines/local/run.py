@@ -46,7 +46,7 @@ from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.planned import PlannedJob
 from mapreduce.records.columns.layouts import layout_warnings, without_layouts
 from mapreduce.records.inputs.damage import damage_warnings
-from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.records.inputs.remarks import Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.reports.report.job_report import check_reports, is_page, tell_retried_calls, write_report
@@ -204,6 +204,7 @@ def _run_in(
             warn=lambda line: tell(f"warning: {line}"),
             here=options["inline"],
         )
+        remarks.refuse_undecided(options["underscores"])
         if options["overwrite"] and (output := options["output"]) is not None:
             from mapreduce.packing.specs.folder_guard import check_job_reads_folders
 
@@ -247,7 +248,7 @@ def _expanded(inputs: Sequence[str], options: RunOptions, work: str, remarks: Re
         stdin_path = spool_stdin(work)
         if options["inline"]:
             _read_from_terminal()
-    return expand(inputs, stdin_path=stdin_path, hidden=options["hidden"], remarks=remarks)
+    return expand(inputs, stdin_path=stdin_path, hidden=hidden_in(options), remarks=remarks)
 
 
 def _with_critical_path(report: dict[str, Any]) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from typing import Self
 from mapreduce.errors import OutputError, UsageError
 from mapreduce.extensions.each_and_launch.command_rows import PIECE_BYTES
 from mapreduce.records.inputs.names import is_on_peers, is_ring, is_url, shown
+from mapreduce.records.inputs.remarks import Hidden
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.growing import GrowingDirectory
@@ -32,7 +33,7 @@ from mapreduce.system.whole_files import entries_below
 __all__ = ["FileDestination", "without_leftovers"]
 
 
-def without_leftovers(inputs: Sequence[str], output: str, *, hidden: bool) -> Sequence[str]:
+def without_leftovers(inputs: Sequence[str], output: str, *, hidden: Hidden) -> Sequence[str]:
     """Return the inputs without what stopped runs have left in the output, unless nothing else is named.
 
     So a run whose output is inside its inputs reads the same files again after Ctrl-C.

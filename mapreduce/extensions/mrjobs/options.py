@@ -45,7 +45,7 @@ RUNNERS = ("inline", "local")
 ENGINE_VALUES = (
     *("--cluster", "--keys", "--max-runtime", "--memory", "--peer", "--priority", "--replicas", "--report"),
     *("--split-size", "--task-timeout", "--temp-dir", "--timeout", "--token", "--ttl", "--workers", "-j"),
-    *("--via", "--env"),
+    *("--via", "--env", "--underscores"),
 )
 ENGINE_FLAGS = ("--hidden", "--local", "--overwrite", "--strict-replicas", "--url-only")
 # Options of mrjob of which argparse would take one of ours for an abbreviation.

@@ -17,7 +17,7 @@ from mapreduce.errors import InputError
 from mapreduce.extensions.streaming.words import expand_braces
 from mapreduce.records.inputs.local_files import local_files
 from mapreduce.records.inputs.names import is_url, is_web, links_of, shown
-from mapreduce.records.inputs.remarks import Remarks, is_bookkeeping, is_hidden
+from mapreduce.records.inputs.remarks import Hidden, Remarks, is_bookkeeping, is_hidden
 
 __all__ = ["inputs_of"]
 
@@ -25,7 +25,7 @@ _SPECIAL = re.compile(r"\\(.)|\[\^?(\]?(?:\\.|[^]\\])*)\]", re.DOTALL)
 _ESCAPED_BRACES = {"\\{": "\0(", "\\}": "\0)", "\\,": "\0;"}  # no path has a zero byte
 
 
-def inputs_of(path: str, *, hidden: bool = False) -> list[str]:
+def inputs_of(path: str, *, hidden: Hidden = False) -> list[str]:
     """Return the engine's inputs for one path or pattern of -input.
 
     Args:
@@ -74,7 +74,7 @@ def _translated(pattern: str) -> str:
     return _SPECIAL.sub(translate, pattern)
 
 
-def _matches(pattern: str, hidden: bool) -> tuple[list[str], list[str]]:
+def _matches(pattern: str, hidden: Hidden) -> tuple[list[str], list[str]]:
     """Return what the engine would match, and what Hadoop would read."""
     is_recursive = "**" in pattern  # Hadoop has no such wildcard; here it has the engine's meaning
     if is_url(pattern):
@@ -84,18 +84,22 @@ def _matches(pattern: str, hidden: bool) -> tuple[list[str], list[str]]:
         if is_recursive and matches:
             files = remote_files(pattern, hidden, Remarks())
             matches = candidates = [file.name or file.url for file in files]
-        elif not hidden and not is_hidden(_parts(pattern)[-1]):  # naming each file would cost a request each
+        elif hidden is not True and not is_hidden(
+            _parts(pattern)[-1]
+        ):  # naming each file would cost a request each
             matches = [url for url in matches if not is_bookkeeping(_parts(url)[-1])] or matches
     elif is_recursive:
         found = local_files(pattern, "", hidden, Remarks()) if glob.glob(pattern, recursive=True) else []
         matches = candidates = [file.path for file in found]
     else:
         matches, candidates = (sorted(glob.glob(pattern, include_hidden=dots)) for dots in (False, True))
-    if hidden or is_hidden(_parts(pattern)[-1]):  # the user asks for such names
+    if hidden is True or is_hidden(_parts(pattern)[-1]):  # the user asks for such names
         return matches, candidates
     # Below `**`, hidden directories are skipped too.
     first = next((index for index, part in enumerate(_parts(pattern)) if "**" in part), -1)
-    return matches, [path for path in candidates if not any(map(is_hidden, _parts(path)[first:]))]
+    return matches, [
+        path for path in candidates if not Remarks().leaves_out(_parts(path)[first:], hidden, path)
+    ]
 
 
 def _parts(path: str) -> list[str]:

@@ -40,6 +40,7 @@ from mapreduce.extensions.streaming.words import split_paths
 from mapreduce.interfaces.jobs import Job
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
 from mapreduce.planned import PlannedStep
+from mapreduce.records.inputs.remarks import Hidden
 
 __all__ = ["StreamingPlan", "plan_job"]
 
@@ -135,7 +136,7 @@ class _Properties:
 
 
 def plan_job(
-    command_line: CommandLine, *, remote: bool, downloads: str | None = None, hidden: bool = False
+    command_line: CommandLine, *, remote: bool, downloads: str | None = None, hidden: Hidden = False
 ) -> StreamingPlan:
     """Build the job that a command line describes.
 

@@ -20,6 +20,7 @@ from mapreduce.packing.user_code.code_packing import pack, repack
 from mapreduce.packing.user_code.parameters import check_param_names
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import check_table_results
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import paths_of
 from mapreduce.system.spelling import closest
 
@@ -136,7 +137,7 @@ def _for_inputs(
     owners = {own_inputs(one).owner for one in job.steps_with_sides.values() if one.inputs}
     replaces_own = inputs and not job.needs_inputs and len(owners) == 1
     paths = own_inputs(step).paths if step.inputs and not replaces_own else inputs
-    return with_declared_folders(job, step, paths, hidden=bool(options.get("hidden")))
+    return with_declared_folders(job, step, paths, hidden=hidden_in(options))
 
 
 def _step_with(name: str, step: PlannedStep, decoding: Mapping[str, str], options: JobOptions) -> PlannedStep:

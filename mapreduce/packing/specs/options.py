@@ -48,6 +48,7 @@ __all__ = [
     "without_effect",
 ]
 
+UNDERSCORES = ("read", "skip")
 FilePath: TypeAlias = "str | os.PathLike[str] | None"
 Kind = Literal[
     "number", "size", "seconds", "flag", "text", "escaped", "path", "pairs", "variables", "function", "any"
@@ -121,6 +122,10 @@ class JobOptions(TypedDict, total=False):
     hidden: Annotated[bool, Option(
         "flag", "--hidden", "In directories, also read the names that begin with . or _.",
         False, section="Input")]
+    underscores: Annotated[str | None, Option(
+        "text", "--underscores", "Whether to read or skip the names in directories that begin with _, "
+        "apart from bookkeeping such as _SUCCESS.  [default: they fail the job]",
+        section="Input", choices=UNDERSCORES)]
     limit: Annotated[int | None, Option(
         "number", "--limit", "Read only the first N records of the input, in its order.",
         section="Input", least=1, refusal="a limit of {} records")]
@@ -290,6 +295,8 @@ def checked(given: Mapping[str, Any], allowed: type = RunOptions) -> RunOptions:
             _check_value(name, OPTIONS[name], value)
     options = with_defaults(given)
     output_style(options)
+    if options["underscores"] not in (None, *UNDERSCORES):
+        raise UsageError(f"underscores={options['underscores']!r}: expected 'read' or 'skip'")
     return options
 
 

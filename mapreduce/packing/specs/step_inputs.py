@@ -27,7 +27,7 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES, SAMPLE_SPLIT_BYTES, Split, wide_
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import reads_named_columns, runs_on_arrow
 from mapreduce.records.inputs.names import is_ring
-from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.records.inputs.remarks import Hidden, Remarks
 from mapreduce.records.inputs.split_planning import (
     InputSource,
     Reader,
@@ -114,7 +114,9 @@ def is_from_memory(source: InputSource) -> bool:
     return isinstance(source, _OwnSource) and isinstance(source.owner, Items)
 
 
-def sources_to_plan(job: PlannedJob, inputs: Sequence[str], work: str, *, hidden: bool) -> list[InputSource]:
+def sources_to_plan(
+    job: PlannedJob, inputs: Sequence[str], work: str, *, hidden: Hidden
+) -> list[InputSource]:
     """Return `all_sources` without warnings, for a job that is only planned."""
     find = partial(expand, hidden=hidden)
     return all_sources(

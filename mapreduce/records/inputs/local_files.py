@@ -23,13 +23,16 @@ from mapreduce.errors import InputError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import (
     INCOMPLETE,
+    NO_FILES,
+    Hidden,
     Remark,
     Remarks,
-    is_bookkeeping,
     is_empty_output,
     is_hidden,
     is_unasked_metadata,
+    unfinished,
 )
+from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.system.optional_files import names_in
 
 __all__ = ["LocalFile", "NoFiles", "absolute", "has_magic", "local_files", "with_home"]
@@ -65,13 +68,13 @@ def _followed(path: str, prefix: str) -> LocalFile:
         raise _not_there(path, prefix, error) from None
 
 
-def local_files(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[LocalFile]:
+def local_files(path: str, prefix: str, hidden: Hidden, remarks: Remarks) -> list[LocalFile]:
     """Return the files that one path stands for, in the order of their paths.
 
     Args:
         path: It names a file or a directory, or is a glob.
         prefix: The user wrote this before the path, such as "file://". Messages repeat it.
-        hidden: In directories, names that begin with "." or "_" are read too.
+        hidden: In directories, these hidden names are read too.
         remarks: It counts what is left out.
 
     Raises:
@@ -83,17 +86,14 @@ def local_files(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
         raise InputError(f"{shown(prefix + path)}: a path cannot contain a zero byte") from None
     except OSError as error:
         if isinstance(error, FileNotFoundError) and has_magic(path) and not os.path.lexists(path):
-            return _note_unfinished(_globbed(path, prefix, hidden, remarks), prefix, remarks)
+            return _finished(_globbed(path, prefix, hidden, remarks), prefix)
         raise _not_there(path, prefix, error) from None
     if stat.S_ISDIR(found.st_mode):
         if files := _walked(path, prefix, hidden, remarks):
-            return _note_unfinished([_readable(file, prefix, remarks) for file in files], prefix, remarks)
+            return _finished([_readable(file, prefix, remarks) for file in files], prefix)
         if _holds_empty_output(path):
             return []
-        raise NoFiles(
-            f'{shown(prefix + path)}: the directory has no files to read (names that begin with "." or '
-            '"_" need --hidden or hidden=True)'
-        )
+        raise NoFiles(f"{shown(prefix + path)}: {NO_FILES}")
     if not stat.S_ISREG(found.st_mode):
         remedy = "redirect it to standard input and use - as the input"
         raise InputError(f"{shown(prefix + path)}: not a regular file; {remedy}")
@@ -126,12 +126,8 @@ def _holds_empty_output(directory: str) -> bool:
         return False
 
 
-def _note_unfinished(files: list[LocalFile], prefix: str, remarks: Remarks) -> list[LocalFile]:
-    """Remark on the directories that a job has not finished writing; return the files.
-
-    Raises:
-        InputError: one of them may hold files of two versions.
-    """
+def _finished(files: list[LocalFile], prefix: str) -> list[LocalFile]:
+    """Return the files, or raise `InputError` if one is in a directory that is still to be written."""
     folders = {file.path[: file.path.rfind("/") + 1] or "./" for file in files}
     around = {folder[: at + 1] for folder in folders for at, sign in enumerate(folder) if sign == "/"}
     for folder in sorted(around):
@@ -141,9 +137,10 @@ def _note_unfinished(files: list[LocalFile], prefix: str, remarks: Remarks) -> l
                 "writing it, or was stopped; wait, or repeat that command. To read it as it is, remove "
                 f"{shown(folder + INCOMPLETE)}"
             )
-    for folder in folders:
+    outputs = {f"{outer}/" for folder in folders for outer in outputs_around(folder[:-1])}
+    for folder in sorted(folders | outputs):
         if os.path.exists(f"{folder}_temporary") and not os.path.exists(f"{folder}_SUCCESS"):
-            remarks.add(Remark.UNFINISHED, shown(prefix + folder))
+            raise unfinished(prefix + folder)
     return files
 
 
@@ -158,7 +155,7 @@ def _readable(found: LocalFile, prefix: str, remarks: Remarks) -> LocalFile:
     return found
 
 
-def _walked(root: str, prefix: str, hidden: bool, remarks: Remarks) -> list[LocalFile]:
+def _walked(root: str, prefix: str, hidden: Hidden, remarks: Remarks) -> list[LocalFile]:
     """Return each file below a directory once, in order.
 
     Directories and files come before links to them, so that the names of links are those left out.
@@ -180,10 +177,11 @@ def _walked(root: str, prefix: str, hidden: bool, remarks: Remarks) -> list[Loca
             seen.add(place)
             with os.scandir(directory) as entries:
                 for entry in entries:
-                    if is_hidden(entry.name) and not hidden:
-                        if not is_bookkeeping(entry.name):
-                            remarks.add(Remark.HIDDEN, shown(prefix + entry.path))
-                    elif entry.is_symlink():
+                    if is_hidden(entry.name) and remarks.leaves_out(
+                        [entry.name], hidden, prefix + entry.path
+                    ):
+                        continue
+                    if entry.is_symlink():
                         (linked_directories if entry.is_dir() else links).append(entry.path)
                     elif entry.is_dir():
                         directories.append(entry.path)
@@ -212,7 +210,7 @@ def _above(directory: str) -> set[tuple[int, int]]:
     return found
 
 
-def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[LocalFile]:
+def _globbed(pattern: str, prefix: str, hidden: Hidden, remarks: Remarks) -> list[LocalFile]:
     import glob
 
     recursive = "**" in pattern
@@ -221,7 +219,7 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
     seen: dict[str, str] = {}
     outputs: set[str] = set()
     for path in sorted(set(glob.glob(pattern, recursive=True))):
-        if not hidden and is_unasked_metadata(path, pattern):
+        if hidden is not True and is_unasked_metadata(path, pattern):
             outputs.add(os.path.dirname(path) or ".")
             continue
         if recursive:
@@ -244,7 +242,7 @@ def _globbed(pattern: str, prefix: str, hidden: bool, remarks: Remarks) -> list[
 
 
 def _with_directories(
-    matched: list[LocalFile], directories: list[str], prefix: str, hidden: bool, remarks: Remarks
+    matched: list[LocalFile], directories: list[str], prefix: str, hidden: Hidden, remarks: Remarks
 ) -> list[LocalFile]:
     """Add the files of the directories that `**` matches; they may be nested, or hold files that match."""
     files = {file.path: file for file in matched}

@@ -36,7 +36,8 @@ from mapreduce.records.inputs.compression import HEAD_BYTES
 from mapreduce.records.inputs.identities import Identity, network_source, sample_of
 from mapreduce.records.inputs.local_files import NoFiles, absolute, has_magic, local_files
 from mapreduce.records.inputs.names import shown
-from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.records.inputs.remarks import Hidden, Remarks
+from mapreduce.records.inputs.table_marks import note_tables
 from mapreduce.system.changes.stamps import has_exact_times
 from mapreduce.system.optional_files import names_in
 
@@ -62,11 +63,11 @@ def host_name() -> str:
     return os.uname().nodename
 
 
-def list_own_files(pattern: str, hidden: bool, split_bytes: int = 0) -> tuple[list[OwnFile], Remarks]:
+def list_own_files(pattern: str, hidden: Hidden, split_bytes: int = 0) -> tuple[list[OwnFile], Remarks]:
     """Return the files that a path, a directory or a glob stands for here, which may be none.
 
     Args:
-        hidden: In directories, names that begin with "." or "_" are listed too.
+        hidden: In directories, these hidden names are listed too.
         split_bytes: Unless there are few files, none up to this size is split, so its head is not needed.
 
     Raises:
@@ -87,6 +88,7 @@ def list_own_files(pattern: str, hidden: bool, split_bytes: int = 0) -> tuple[li
                 return [], remarks
             if len(found) > MAX_OWN_FILES:
                 raise InputError(f"{len(found):,} files match, but at most {MAX_OWN_FILES:,} are allowed")
+            note_tables((file.path for file in found), os.path.exists, glob.glob, remarks)
             least_bytes = split_bytes if len(found) > FEW_FILES else 0
             return [_described(file.path, file.place, machine, least_bytes) for file in found], remarks
         except OSError as error:

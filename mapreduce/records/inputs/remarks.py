@@ -2,39 +2,60 @@
 
 Each reason is a `Remark`, and is shown as one line with a count and an example.
 
-Shell: warns of unfinished outputs.
+A name in a directory that begins with a dot is hidden, and so is bookkeeping. Any other one with an
+underscore may be data, as a camera's `_DSC0001.JPG` is, or be set aside, as `_old` is. The user decides.
+
+Shell: takes its way to show names from `names`.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from enum import Enum
 from fnmatch import fnmatchcase
+from typing import Any, Literal, TypeAlias
 
 from mapreduce.errors import InputError
 from mapreduce.records.inputs.names import shown
-from mapreduce.system.warning_lines import warn
 
 __all__ = [
+    "Hidden",
     "Remark",
     "Remarks",
+    "hidden_in",
     "is_bookkeeping",
     "is_empty_output",
     "is_hidden",
     "is_of_finder",
     "is_table_log",
     "is_unasked_metadata",
+    "refuse_half_published",
+    "unfinished",
 ]
 
-# Files that Hadoop, Spark and this program write beside data, and macOS beside everything.  They hold no
-# records, so skipping them is not reported.
+Hidden: TypeAlias = bool | Literal["_"]
+"""Which hidden names a listing has: none, all, or those with an underscore that are no bookkeeping."""
+
+# Files that Hadoop, Spark, Hive, Python and this program write beside data, and macOS beside everything.
+# They hold no records, so skipping them is not reported.
 JOURNAL = "_temporary.publishing"  # see `mapreduce.records.outputs.remote_outputs`
 INCOMPLETE = "_temporary.incomplete"  # see `mapreduce.records.outputs.incomplete_marks`
 _OWN_METADATA = r"_SUCCESS|_temporary(\.publishing|\.incomplete|\.[0-9a-f]{8,})?"
 _BOOKKEEPING = (
     rf"{_OWN_METADATA}|_(started_|committed_(vacuum)?)\d+|_spark_metadata|\..*\.crc|\.DS_Store|\._.*"
+    r"|__pycache__|__MACOSX|_(common_)?metadata|_PARTIAL|_CHANGES|_change_data|_symlink_format_manifest"
+    r"|_delta_index|_impala_insert_staging|_orc_acid_version|_metadata_acid|_\$folder\$"
 )
+UNDERSCORE_REMEDY = (
+    "--underscores read reads such names, and --underscores skip leaves them out; in Python, give the job or "
+    'the session underscores="read" or "skip"'
+)
+NO_FILES = (
+    "the directory has no files to read (names that begin with _ need --underscores read or "
+    'underscores="read", and those with a dot --hidden or hidden=True)'
+)
+_TEMPORARY = re.compile(r"(.*?)/_temporary(/|$)")
 _TABLE_LOG = re.compile(r"(^|/)(_delta_log|\.hoodie)(/|\W*$)")
 
 
@@ -42,8 +63,12 @@ class Remark(Enum):
     """A kind of name, as (one, several, what to do); `{}` is an example."""
 
     HIDDEN = (
-        "skipped a name that begins with . or _ ({}): --hidden or hidden=True reads it",
-        "skipped {n:,} names that begin with . or _, such as {}: --hidden or hidden=True reads them",
+        "skipped a name that begins with a dot ({}): --hidden or hidden=True reads it",
+        "skipped {n:,} names that begin with a dot, such as {}: --hidden or hidden=True reads them",
+    )
+    UNDERSCORE = (
+        "{} begins with an underscore, so it may be data or be set aside",
+        "{n:,} names, such as {}, begin with an underscore, so they may be data or be set aside",
     )
     TABLE_LOG = (
         "skipped the log of a Delta or Hudi table ({}); its other files also hold replaced and deleted rows",
@@ -65,10 +90,6 @@ class Remark(Enum):
         "{} is read as a web page; append * to read the files that it lists",
         "{n:,} web pages are read, such as {}; append * to read the files that they list",
     )
-    UNFINISHED = (
-        "{} may lack parts: it has _temporary but no _SUCCESS, so its job still runs or was killed",
-        "{n:,} directories, such as {}, may lack parts: they have _temporary but no _SUCCESS",
-    )
 
 
 class Remarks:
@@ -89,10 +110,34 @@ class Remarks:
         Args:
             name: It must be safe to show in a message.
         """
-        if kind is Remark.HIDDEN and is_table_log(name):
-            kind = Remark.TABLE_LOG
         self.counts[kind] = self.counts.get(kind, 0) + 1
         self._examples[kind] = min(name, self._examples.get(kind, name))
+
+    def leaves_out(self, parts: Iterable[str], hidden: Hidden, name: str) -> bool:
+        """Tell whether a listing leaves out a file or folder, and count it if it may hold records.
+
+        Args:
+            parts: These are the parts of its path below the directory that is listed.
+            name: It is the whole name.
+        """
+        for part in () if hidden is True else filter(is_hidden, parts):
+            if is_table_log(part):
+                self.add(Remark.TABLE_LOG, shown(name))
+            elif is_bookkeeping(part):
+                pass
+            elif part.startswith("."):
+                self.add(Remark.HIDDEN, shown(name))
+            elif hidden:
+                continue
+            else:
+                self.add(Remark.UNDERSCORE, shown(name))
+            return True
+        return False
+
+    def refuse_undecided(self, underscores: str | None) -> None:
+        """Raise `InputError` if names with an underscore were left out, unless the option says to."""
+        if Remark.UNDERSCORE in self.counts and underscores != "skip":
+            raise InputError(f"{self._line(Remark.UNDERSCORE)}; {UNDERSCORE_REMEDY}")
 
     def example(self, kind: Remark) -> str:
         """Return one name of a kind that was counted."""
@@ -103,16 +148,36 @@ class Remarks:
         return self._seen.setdefault(place, path)
 
     def lines(self) -> list[str]:
-        """Return a line for each kind."""
-        return [kind.value[n > 1].format(self._examples[kind], n=n) for kind, n in self.counts.items()]
+        """Return a warning for each kind that the user has not chosen."""
+        return [self._line(kind) for kind in self.counts if kind is not Remark.UNDERSCORE]
+
+    def _line(self, kind: Remark) -> str:
+        count = self.counts[kind]
+        return kind.value[count > 1].format(self._examples[kind], n=count)
 
     def report(self) -> dict[str, int]:
         """Return how many names of each kind there were, for the job's report."""
         return {kind.name.lower().replace("_", " "): count for kind, count in self.counts.items()}
 
 
+def hidden_in(options: Mapping[str, Any]) -> Hidden:
+    """Return which hidden names the options of a job or command ask for."""
+    if options.get("hidden"):
+        return True
+    return "_" if options.get("underscores") == "read" else False
+
+
+def unfinished(directory: str) -> InputError:
+    """Return the error for a directory that has `_temporary`, but no `_SUCCESS`."""
+    name = shown(directory.rstrip("/"))
+    return InputError(
+        f"{name}: may lack parts: it has _temporary but no _SUCCESS, so its job still runs or was killed; "
+        f"wait, or repeat that job. To read it as it is, remove {name}/_temporary"
+    )
+
+
 def refuse_half_published(names: Collection[str]) -> None:
-    """Raise `InputError` if these files include a half-replaced output, and warn of an unfinished one."""
+    """Raise `InputError` if these files include an output that is half replaced, or has only some parts."""
     for name in names:
         directory, _, last = name.rpartition("/")
         if last == JOURNAL and f"{directory}/_SUCCESS" not in names:
@@ -122,8 +187,16 @@ def refuse_half_published(names: Collection[str]) -> None:
                 "or overwrite=True. If this is the repeat, run "
                 "'ringreduce finish-output URL' instead"
             )
-        if last == "_temporary" and f"{directory}/_SUCCESS" not in names:
-            warn(Remark.UNFINISHED.value[0].format(shown(directory)))
+    for directory in sorted({found[1] for name in names if (found := _TEMPORARY.match(name))}):
+        # A job marks its output before it lists its input, which may be that folder, or one above it.
+        has_parts = any(_is_part_below(name, directory) for name in names)
+        if has_parts and f"{directory}/_SUCCESS" not in names:
+            raise unfinished(directory)
+
+
+def _is_part_below(name: str, directory: str) -> bool:
+    below = name.removeprefix(f"{directory}/")
+    return below != name and not is_hidden(below) and (below.startswith("part-") or "=" in below)
 
 
 def is_hidden(name: str) -> bool:

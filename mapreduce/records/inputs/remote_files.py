@@ -24,6 +24,8 @@ from mapreduce.records.inputs.input_errors import as_permission_errors, reading
 from mapreduce.records.inputs.names import BUCKETS, is_web, links_of, shown
 from mapreduce.records.inputs.remarks import (
     JOURNAL,
+    NO_FILES,
+    Hidden,
     Remark,
     Remarks,
     is_bookkeeping,
@@ -72,13 +74,13 @@ class RemoteFile(NamedTuple):
 
 
 def remote_files(
-    url: str, hidden: bool, remarks: Remarks, commits: dict[str, str] | None = None
+    url: str, hidden: Hidden, remarks: Remarks, commits: dict[str, str] | None = None
 ) -> list[RemoteFile]:
     """Return the files that a URL stands for now, in the order of their names.
 
     Args:
         url: It names a file or a directory, or is a glob.
-        hidden: In directories, names that begin with "." or "_" are read too.
+        hidden: In directories, these hidden names are read too.
         remarks: It counts what is left out.
         commits: All inputs of a job share this cache; see `mapreduce.records.inputs.remote_hub.commit_urls`.
 
@@ -175,7 +177,7 @@ def _sizes_without_staged(below: Mapping[str, Any]) -> dict[str, int | None]:
     }
 
 
-def _list_files(url: str, given: str, hidden: bool, remarks: Remarks) -> list[RemoteFile]:
+def _list_files(url: str, given: str, hidden: Hidden, remarks: Remarks) -> list[RemoteFile]:
     store, path = _connect(url)
     first_link = next((link for link in links_of(url) if "://" in link), url)
     wants_directory = first_link.endswith("/")
@@ -190,12 +192,10 @@ def _list_files(url: str, given: str, hidden: bool, remarks: Remarks) -> list[Re
         below = _files_below(store, path) if _is_directory(info) or may_be_marker else {}
         if not below and not _is_directory(info):
             return [_file_of(url, info)]
-        files = {name: info for name, info in below.items() if hidden or not _is_hidden(name, path, remarks)}
+        files = {name: info for name, info in below.items() if not _is_left_out(name, path, hidden, remarks)}
         if not files and is_empty_output(_sizes_without_staged(below)):
             return []
-        why_empty = (
-            "the directory has no files to read (names with . or _ first need --hidden or hidden=True)"
-        )
+        why_empty = NO_FILES
     if not files:
         raise InputError(f"{shown(given)}: {why_empty}")
     if not is_web(url):
@@ -208,12 +208,12 @@ def _list_files(url: str, given: str, hidden: bool, remarks: Remarks) -> list[Re
 
 
 def _files_of_matches(
-    store: Connection, pattern: str, matches: list[Info], hidden: bool, remarks: Remarks
+    store: Connection, pattern: str, matches: list[Info], hidden: Hidden, remarks: Remarks
 ) -> dict[str, Info]:
     """Return the files that a glob matches, and those in the directories that it matches, by name."""
     name_pattern = _base_name(pattern)
     refuse_half_published({info["name"] for info in matches})
-    if not hidden and not is_hidden(name_pattern):  # archives from macOS are full of metadata files
+    if hidden is not True and not is_hidden(name_pattern):  # archives from macOS are full of metadata files
         matches = [info for info in matches if not is_bookkeeping(_base_name(info["name"]))]
         matches = [info for info in matches if not is_unasked_metadata(info["name"], pattern)]
     files = {info["name"]: info for info in matches if not _is_directory(info)}
@@ -224,13 +224,13 @@ def _files_of_matches(
         if last_visited is not None and directory.startswith(last_visited):  # covered by its parent
             continue
         last_visited = directory
-        if _base_name(directory).startswith(".") and not hidden and not name_pattern.startswith("."):
-            remarks.add(Remark.HIDDEN, shown(directory))
+        if _base_name(directory).startswith(".") and hidden is not True and not name_pattern.startswith("."):
+            remarks.leaves_out([_base_name(directory)], hidden, directory)
             continue
         for name, info in _files_below(store, directory.rstrip("/")).items():
             if directory.endswith("//") and not name.startswith(directory):
                 continue
-            if name not in files and (hidden or not _is_hidden(name, directory, remarks)):
+            if name not in files and not _is_left_out(name, directory, hidden, remarks):
                 files[name] = info
     return files
 
@@ -278,7 +278,7 @@ def _check_published(store: Connection, directory: str, prefix: str, children: l
     # The right to list may cover only the prefix.
     with suppress(PermissionError), as_permission_errors():
         entries = store.request(_children, directory, "_") if is_filtered else children
-        refuse_half_published({info["name"] for info in entries})
+        refuse_half_published({info["name"] for info in (*entries, *children)})
 
 
 def _check_outputs_around(store: Connection, given: str, files: Iterable[str]) -> None:
@@ -291,7 +291,8 @@ def _check_outputs_around(store: Connection, given: str, files: Iterable[str]) -
         markers = [f"{outer}/{name}" for name in ("_temporary", JOURNAL, "_SUCCESS")]
         with suppress(PermissionError), as_permission_errors():  # the keys may cover only the folder
             if store.request(_exists, markers[0]):
-                refuse_half_published([name for name in markers if store.request(_exists, name)])
+                found = [name for name in markers if store.request(_exists, name)]
+                refuse_half_published([*found, *(name for name in folders if name.startswith(f"{outer}/"))])
 
 
 def _deep_matches(store: Connection, directory: str, pattern: str) -> Iterator[Info]:
@@ -401,12 +402,9 @@ def _base_name(path: str) -> str:
     return path.rstrip("/").rpartition("/")[2]
 
 
-def _is_hidden(name: str, root: str, remarks: Remarks) -> bool:
-    """Whether a file or its folder below `root` is hidden. Adds a remark if the file may hold data."""
-    parts = [part for part in name.removeprefix(root).split("/") if is_hidden(part) and part != "."]
-    if parts and not is_bookkeeping(parts[0]):
-        remarks.add(Remark.HIDDEN, shown(name))
-    return bool(parts)
+def _is_left_out(name: str, root: str, hidden: Hidden, remarks: Remarks) -> bool:
+    parts = [part for part in name.removeprefix(root).split("/") if part != "."]
+    return remarks.leaves_out(parts, hidden, name)
 
 
 def _file_of(url: str, info: Info) -> RemoteFile:

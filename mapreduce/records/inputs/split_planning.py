@@ -9,8 +9,8 @@ twice, as `cat` would.  Nothing depends on the order in which a file system list
 *What is left out.*  In directories, names that begin with "." or "_" are left out, at every level: so
 the output directory of one job (with `_SUCCESS`, perhaps `_temporary`) is a good input for the next.
 Globs mean what they mean to a shell, where only a leading dot hides a name, but a bare wildcard skips
-`_SUCCESS` and `_temporary`.  A finished output without parts has no files.  What is left out is counted and
-told (`mapreduce.records.inputs.remarks`), as a folder `_sent_mail` is data; `hidden=True` reads it.
+`_SUCCESS` and `_temporary`.  A finished output without parts has no files.  What is left out is counted
+(`mapreduce.records.inputs.remarks`), and a job refuses a folder `_sent_mail` until its user decides on it.
 
 *Small files.*  A task costs more than to read a small file.  So where there are many files that fall into one
 split each, neighbours share a map task, which reads them one after another: about `SMALL_FILE_TASKS` tasks
@@ -40,7 +40,7 @@ from mapreduce.errors import InputError, UsageError
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split
 from mapreduce.records.inputs.local_files import absolute, local_files, with_home
 from mapreduce.records.inputs.names import codec_of, is_on_peers, is_url, shown, without_secrets
-from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.records.inputs.remarks import Hidden, Remarks
 from mapreduce.records.inputs.stretches import LazySplits, Stretch
 from mapreduce.system.collector import no_collections
 
@@ -122,7 +122,7 @@ def expand(
     inputs: Sequence[str],
     *,
     stdin_path: str | None = None,
-    hidden: bool = False,
+    hidden: Hidden = False,
     remarks: Remarks | None = None,
 ) -> list[InputSource]:
     """Return the files that a job's inputs stand for.
@@ -130,7 +130,7 @@ def expand(
     Args:
         inputs: Each is a file, a directory, a glob (`**` works too), an fsspec URL, or "-".
         stdin_path: Standard input was copied into this file. It is required if "-" is among the inputs.
-        hidden: In directories, names that begin with "." or "_" are read too.
+        hidden: In directories, these hidden names are read too.
         remarks: It counts what is left out or read twice.
 
     Returns:
@@ -170,7 +170,7 @@ def expand(
 
 
 @no_collections()
-def _local(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[InputSource]:
+def _local(path: str, prefix: str, hidden: Hidden, remarks: Remarks) -> list[InputSource]:
     sources: list[InputSource] = []
     below = None
     root = ""
@@ -188,7 +188,7 @@ def _local(path: str, prefix: str, hidden: bool, remarks: Remarks) -> list[Input
     return sources
 
 
-def _remote(url: str, hidden: bool, remarks: Remarks, commits: dict[str, str]) -> list[InputSource]:
+def _remote(url: str, hidden: Hidden, remarks: Remarks, commits: dict[str, str]) -> list[InputSource]:
     from mapreduce.records.inputs.remote_files import remote_files
 
     return [

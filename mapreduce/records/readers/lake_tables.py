@@ -25,23 +25,21 @@ from urllib.parse import unquote
 from mapreduce.errors import InputError
 from mapreduce.plan import IDENTIFIED
 from mapreduce.records.inputs.input_errors import reading
-from mapreduce.records.inputs.names import is_url, one_line, shown, without_secrets
+from mapreduce.records.inputs.names import is_in_archive, is_url, links_of, one_line, shown, without_secrets
 from mapreduce.records.inputs.remarks import Remark, Remarks
 from mapreduce.records.inputs.split_planning import InputSource
+from mapreduce.records.inputs.table_marks import DELTA, ICEBERG, kind_by_markers, near_roots
 from mapreduce.records.readers.folders import agreed_types, folder_columns, folder_type
 
 if TYPE_CHECKING:
     from mapreduce.records.readers.parquet import Parquet
 
-DELTA = "Delta"
-ICEBERG = "Iceberg"
-HUDI = "Hudi"
 OLD_ROWS = "its folder also holds replaced and deleted rows"
 _EXPORT = "export the table to plain Parquet files first"
 _INSTALL = "to read its current version: pip install deltalake"
 # Features of the Delta protocol that leave the meaning of data files alone, or that `_unsupported` examines.
 _KNOWN_FEATURES = {"timestampNtz", "v2Checkpoint", "vacuumProtocolCheck", "columnMapping", "deletionVectors"}
-# Each costs a few requests.
+# Each costs a few requests. Beyond these, and on the web, only the folders of suspect names are searched.
 MAX_REMOTE_FOLDERS = 32
 # Names of data files, around a UUID. Spark names plain files like those of Delta tables.
 _ICEBERG_OR_HUDI_FILE = re.compile(r"/\d{5}-\d+-[-0-9a-f]{36,}\.parquet|_\d+-\d+-\d+_\d{14,17}\.parquet")
@@ -59,7 +57,7 @@ _PARTITION_TYPES: dict[str, type] = {
 def with_partition_types(reader: Parquet, files: Sequence[InputSource]) -> Parquet:
     """Add to `folder_types` what the files' names, or their Delta logs, agree on. The user's types stay."""
     finder = _Finder()
-    tables = {finder.table_of(file.path.rpartition("/")[0]) for file in files if "=" in file.name}
+    tables = {finder.table_of(file) for file in files if "=" in file.name}
     declared = {name: {kind} for name, kind in agreed_types(file.name for file in files).items()}
     for root in sorted(table[1] for table in tables if table and table[0] == DELTA):
         with suppress(Exception):  # `live_files` reports a missing package or a bad log
@@ -99,18 +97,18 @@ def live_files(
     tables: dict[tuple[str, str], list[InputSource]] = {}
     suspect = ""
     for source in sources:
-        if table := finder.table_of(source.path.rpartition("/")[0]):
+        if table := finder.table_of(source):
             tables.setdefault(table, []).append(source)
-        elif not suspect and finder.may_have_missed(source.path, source.name):
+        elif not suspect and _ICEBERG_OR_HUDI_FILE.search(source.name):
             suspect = shown(without_secrets(source.name))
     if not tables and Remark.TABLE_LOG in remarks.counts:
         raise InputError(
-            f"{remarks.example(Remark.TABLE_LOG)}: the input is a Delta or Hudi table whose log cannot be "
-            f"read here, and {OLD_ROWS}; give the path of a Delta table, or {_EXPORT}"
+            f"{remarks.example(Remark.TABLE_LOG)}: the input is a Delta, Iceberg or Hudi table whose log "
+            f"cannot be read here, and {OLD_ROWS}; give the path of a Delta table, or {_EXPORT}"
         )
     remarks.counts.pop(Remark.TABLE_LOG, None)
     if suspect:
-        warn(f"{suspect} is named like a file of a Delta, Iceberg or Hudi table; if it is one, {OLD_ROWS}")
+        warn(f"{suspect} is named like a file of an Iceberg or Hudi table; if it is one, {OLD_ROWS}")
     stale: set[str] = set()
     for (kind, root), files in tables.items():
         where = f"{shown(without_secrets(root))} is {'an' if kind == ICEBERG else 'a'} {kind} table"
@@ -118,6 +116,8 @@ def live_files(
             warn(f"{where}, and {OLD_ROWS}; the files that were named are read as they are")
         elif kind != DELTA:
             raise InputError(f"{where}, which ringreduce cannot read: {OLD_ROWS}; {_EXPORT}")
+        elif "::" in root or root.startswith(("http:", "https:")):
+            raise InputError(f"{where} whose log cannot be read there, and {OLD_ROWS}; unpack or download it")
         else:
             live = _delta_files(root, where, warn, typed)
             stale.update(file.path for file in files if file.path not in live)
@@ -128,45 +128,48 @@ def live_files(
 
 
 class _Finder:
-    """Finds the table that contains a folder."""
+    """Finds the table that contains a file."""
 
     def __init__(self) -> None:
-        self.table_of = cache(self._table_of)
+        self._table_around = cache(self._table_of)
         self._kind_of = cache(self._kind_at)
         self._remote: set[str] = set()
 
-    def may_have_missed(self, path: str, name: str) -> bool:
-        """Whether a file for which `table_of` has found nothing is named like the files of a table."""
-        is_unsearched = "::" in path or path.startswith(("http:", "https:", IDENTIFIED))
-        is_unsearched |= name.startswith("ring:") or len(self._remote) > MAX_REMOTE_FOLDERS
-        return bool(_ICEBERG_OR_HUDI_FILE.search(name) or (is_unsearched and _DELTA_FILE.search(name)))
+    def table_of(self, file: InputSource) -> tuple[str, str] | None:
+        """Return the kind of table, and its root. In an archive, that is a chain of URLs."""
+        if file.name.startswith("ring:") or file.path.startswith(IDENTIFIED):  # see `table_marks`
+            return None
+        first, *outer = links_of(file.path) if is_url(file.path) else [file.path]
+        is_suspect = bool(_ICEBERG_OR_HUDI_FILE.search(first) or _DELTA_FILE.search(first))
+        folder = first.rpartition("/")[0]
+        if is_in_archive(first) and folder.endswith(":/"):
+            folder += "/"
+        return self._table_around(folder, "".join(f"::{link}" for link in outer), is_suspect)
 
-    def _table_of(self, folder: str) -> tuple[str, str] | None:
-        for root, child in self._roots(folder):
-            if kind := self._kind_of(root, child == "data"):
-                return kind, root
+    def _table_of(self, folder: str, outer: str, is_suspect: bool) -> tuple[str, str] | None:
+        for root, child in self._roots(folder, is_suspect):
+            if kind := self._kind_of(root + outer, child == "data"):
+                return kind, root + outer
         return None
 
-    def _roots(self, folder: str) -> Iterator[tuple[str, str]]:
+    def _roots(self, folder: str, is_suspect: bool) -> Iterator[tuple[str, str]]:
         """Yield the folders that may be a table's, each with the name of the one below it."""
-        child = ""
         if not is_url(folder):
+            child = ""
             while folder.startswith("/"):
                 yield folder, child
                 folder, _, child = folder.rpartition("/")
-        elif "::" not in folder and not folder.startswith(("http:", "https:", "ring:")):
-            while "=" in folder.rpartition("/")[2]:
-                folder = folder.rpartition("/")[0]
-            self._remote.add(folder)
-            if len(self._remote) <= MAX_REMOTE_FOLDERS:
-                yield folder, child
-                folder, _, child = folder.rpartition("/")
-                if child == "data" or len(child) == 2:  # Delta may put files below random prefixes
-                    yield folder, child
+            return
+        protocol, _, path = folder.partition("://")
+        roots = [(f"{protocol}://{root}", child) for root, child in near_roots(path)]
+        self._remote.add(roots[0][0])
+        is_cheap = len(self._remote) <= MAX_REMOTE_FOLDERS and protocol not in ("http", "https", "ring")
+        if is_suspect or is_cheap:
+            yield from roots
 
     def _kind_at(self, root: str, has_data: bool) -> str:
         if not is_url(root):
-            return _kind_by_markers(root, has_data, os.path.exists, glob.glob)
+            return kind_by_markers(root, has_data, os.path.exists, glob.glob)
         from mapreduce.records.inputs.retries import is_transient
         from mapreduce.records.inputs.store_connection import Connection
 
@@ -174,22 +177,12 @@ class _Finder:
         with reading(root):
             try:
                 return store.request(
-                    lambda system: _kind_by_markers(store.path, has_data, system.exists, system.glob)
+                    lambda system: kind_by_markers(store.path, has_data, system.exists, system.glob)
                 )
             except OSError as error:
                 if is_transient(error):  # it may be a table, whose deleted rows must not be read
                     raise
                 return ""  # the user may have access to the data files only
-
-
-def _kind_by_markers(
-    root: str, has_data: bool, exists: Callable[[str], Any], matches: Callable[[str], Any]
-) -> str:
-    if exists(f"{root}/_delta_log"):
-        return DELTA
-    if exists(f"{root}/.hoodie/hoodie.properties"):
-        return HUDI
-    return ICEBERG if has_data and matches(f"{glob.escape(root)}/metadata/*.metadata.json*") else ""
 
 
 def _delta_files(root: str, where: str, warn: Callable[[str], Any], typed: Collection[str]) -> set[str]:

@@ -42,6 +42,7 @@ from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_STEP
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_on_peers, is_ring
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.sharing.lazy_share import current_share
@@ -118,7 +119,7 @@ class GivenInputs:
         self, job: PlannedJob, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
     ) -> None:
         """Find the files that the inputs name, and print the warnings about them."""
-        hidden = self._options["hidden"]
+        hidden = hidden_in(self._options)
         remarks = self.remarks
         draft = self._draft
         local = draft.found
@@ -159,6 +160,7 @@ class GivenInputs:
                 warn=self._warn,
                 items_file=items_file,
             )
+            remarks.refuse_undecided(self._options["underscores"])
             if self.ring is None and self.peers is None:
                 draft.sources = tuple(self.sources)
         if self._options["overwrite"] and (output := self._options["output"]) is not None:

@@ -24,7 +24,8 @@ import os
 import re
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from bisect import bisect_left
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from typing import Any, BinaryIO
@@ -39,17 +40,18 @@ from mapreduce.plan import DEFAULT_REPLICAS, SAMPLE_SPLIT_BYTES, Split
 from mapreduce.records.inputs.names import codec_of, is_url, shown
 from mapreduce.records.inputs.partial_files import Piece, pieces_path
 from mapreduce.records.inputs.remarks import (
-    Remark,
+    NO_FILES,
+    Hidden,
     Remarks,
     is_bookkeeping,
     is_empty_output,
-    is_hidden,
     is_unasked_metadata,
     refuse_half_published,
 )
 from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_stored
+from mapreduce.records.inputs.table_marks import note_tables
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.work_directory import WorkDirectory
 from p2p.blocks import RING, RingPath, block_key
@@ -107,7 +109,7 @@ class RingSources(contextlib.AbstractContextManager["RingSources"]):
         self._client.close()
         self._directory.remove()
 
-    def expand(self, given: str, hidden: bool = False, remarks: Remarks | None = None) -> list[InputSource]:
+    def expand(self, given: str, hidden: Hidden = False, remarks: Remarks | None = None) -> list[InputSource]:
         """Return the files that ``ring:…`` matches; otherwise like `inputs.split_planning.expand`.
 
         Raises:
@@ -309,7 +311,7 @@ def _stored(source: InputSource) -> Iterator[BinaryIO]:
 
 
 def expand_ring(
-    client: FileClient, given: str, hidden: bool = False, remarks: Remarks | None = None
+    client: FileClient, given: str, hidden: Hidden = False, remarks: Remarks | None = None
 ) -> list[Entry]:
     """Return the files of the ring that an input stands for, in order of their names.
 
@@ -326,10 +328,13 @@ def expand_ring(
     rows = listing(prefix) if not why_no_name(directory) else []
     before = {row.name: row.file for row in rows}
     refuse_half_published(before)
+    remarks = remarks or Remarks()
     try:
         entries = _expand_ring(client, listing, given, hidden, remarks)
     except FileUnknown as error:  # or it was removed between two questions
         raise InputError(f"{shown(given)}: {error}") from None
+    if [entry.name for entry in entries] != [name]:  # a file that the user names is read as it is
+        _note_tables([entry.name for entry in entries], listing, prefix, before, remarks)
     # An output of plain files that is replaced between the questions would be read half old and half new.
     is_plain = any(row.name == f"{prefix}_SUCCESS" and not row.output for row in rows)
     if is_plain and {row.name: row.file for row in client.files(prefix)} != before:
@@ -337,20 +342,45 @@ def expand_ring(
     return entries
 
 
+def _note_tables(
+    names: Sequence[str],
+    listing: Callable[[str], list[FileRow]],
+    prefix: str,
+    known: Collection[str],
+    remarks: Remarks,
+) -> None:
+    """Look for the log of a table around Parquet files. The names below the prefix are `known`."""
+    parquet_names = [name for name in names if name.endswith(".parquet")]
+    in_order = sorted(known) if parquet_names else []
+
+    def exists(start: str) -> bool:
+        if not (prefix and start.startswith(prefix)):
+            return len(start) <= MAX_NAME_CHARS and bool(listing(start))
+        at = bisect_left(in_order, start)
+        return at < len(in_order) and in_order[at].startswith(start)
+
+    def matches(pattern: str) -> bool:
+        folder = pattern.rpartition("/")[0]
+        return any(fnmatch.fnmatchcase(row.name, pattern) for row in listing(f"{folder}/"))
+
+    note_tables(parquet_names, exists, matches, remarks, RING)
+
+
 def _expand_ring(
     client: FileClient,
     listing: Callable[[str], list[FileRow]],
     given: str,
-    hidden: bool,
-    remarks: Remarks | None,
+    hidden: Hidden,
+    remarks: Remarks,
 ) -> list[Entry]:
     name = given.removeprefix(RING)
     if magic := _MAGIC.search(name):
         pattern = _pattern(name)
-        rows = [row for row in listing(name[: magic.start()]) if _is_read(row.name, pattern, hidden)]
+        rows = [row for row in listing(name[: magic.start()]) if _is_read(row.name, pattern, hidden, remarks)]
         if not rows:
             raise InputError(f"{shown(given)}: no file of the ring matches the pattern")
-        return client.listed([row for row in rows if hidden or not is_unasked_metadata(row.name, name)])
+        rows = [row for row in rows if hidden is True or not is_unasked_metadata(row.name, name)]
+        return client.listed(rows)
     if not name.endswith("/"):
         try:
             return [client.file(name)]
@@ -358,36 +388,30 @@ def _expand_ring(
             name = f"{name}/"
             if not listing(name):
                 raise
-    if not (rows := _below(listing(name), name, hidden, remarks)):
+    rows = [
+        row
+        for row in listing(name)
+        if not remarks.leaves_out(row.name.removeprefix(name).split("/"), hidden, RING + row.name)
+    ]
+    if not rows:
         if is_empty_output({row.name.removeprefix(name): row.size_bytes for row in listing(name)}):
             return []
-        raise InputError(f"{shown(given)}: no files exist below it on the ring that a job reads")
+        raise InputError(f"{shown(given)}: {NO_FILES}")
     return client.listed(rows)
 
 
-def _is_read(name: str, pattern: re.Pattern[str], hidden: bool) -> bool:
+def _is_read(name: str, pattern: re.Pattern[str], hidden: Hidden, remarks: Remarks) -> bool:
     """Tell whether a pattern matches a file, or a directory in which the file is not hidden."""
     if pattern.fullmatch(name):
         return True
     parts = name.split("/")
     for end in reversed(range(1, len(parts))):
-        if not hidden and (is_hidden(parts[end]) or is_bookkeeping(parts[end - 1])):
-            return False
         directory = "/".join(parts[:end])
         if pattern.fullmatch(directory) or pattern.fullmatch(f"{directory}/"):
-            return True
+            if hidden is not True and is_bookkeeping(parts[end - 1]):
+                return False
+            return not remarks.leaves_out(parts[end:], hidden, RING + name)
     return False
-
-
-def _below(listed: Sequence[FileRow], prefix: str, hidden: bool, remarks: Remarks | None) -> list[FileRow]:
-    rows = []
-    for row in listed:
-        parts = [part for part in row.name.removeprefix(prefix).split("/") if is_hidden(part)]
-        if hidden or not parts:
-            rows.append(row)
-        elif remarks is not None and not is_bookkeeping(parts[0]):
-            remarks.add(Remark.HIDDEN, shown(RING + row.name))
-    return rows
 
 
 def _pattern(name: str) -> re.Pattern[str]:

@@ -44,7 +44,7 @@ from mapreduce.plan import SAMPLE_SPLIT_BYTES
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.identities import Identified, Identity
 from mapreduce.records.inputs.names import PEERS, codec_of, shown
-from mapreduce.records.inputs.remarks import Remark, Remarks
+from mapreduce.records.inputs.remarks import Remark, Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.plain_text import counted, size_text, some_of
 from membership.view import Member, NodeId
@@ -119,7 +119,7 @@ class PeerSources:
             number=0,
             listing=os.urandom(16).hex(),
             pattern=os.fsencode(_parsed(given)[1]),
-            hidden=options["hidden"],
+            hidden=hidden_in(options),
             first=0,
             split_bytes=min(options["split_bytes"], SAMPLE_SPLIT_BYTES, *filter(None, of_steps)),
             with_digests=bool(options["job_id"]),

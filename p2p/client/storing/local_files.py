@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import InputError, UsageError
 from mapreduce.records.inputs.names import is_ring, ring_name
-from mapreduce.records.inputs.remarks import Remark, Remarks, is_table_log, refuse_half_published
+from mapreduce.records.inputs.remarks import Hidden, Remark, Remarks, is_table_log, refuse_half_published
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.incomplete_marks import unmark_incomplete
 from mapreduce.records.outputs.part_writing import writing
@@ -30,7 +30,7 @@ __all__ = ["directory_for", "fetch_below", "named_sources", "path_in", "refuse_e
 
 
 def named_sources(
-    given: Sequence[str], name: str, hidden: bool = False, remarks: Remarks | None = None
+    given: Sequence[str], name: str, hidden: Hidden = False, remarks: Remarks | None = None
 ) -> list[tuple[str, str, int]]:
     """Return what is to be put: (path, name on the ring, size) of each file; "-" is standard input, size 0.
 
@@ -85,7 +85,7 @@ def _check_names(found: Sequence[tuple[str, str, int]]) -> None:
         seen[target] = path
 
 
-def _with_table_logs(path: str, hidden: bool, remarks: Remarks) -> list[InputSource]:
+def _with_table_logs(path: str, hidden: Hidden, remarks: Remarks) -> list[InputSource]:
     """List the files of a path, and the logs of tables in a directory.
 
     Without its log a Delta table would pass for plain Parquet files, and jobs would read its deleted rows.

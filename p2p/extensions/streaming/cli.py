@@ -17,6 +17,7 @@ from mapreduce.interfaces.cli.console import Command
 from mapreduce.interfaces.cli.job_flags import options_from
 from mapreduce.packing.user_code import code_packing
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
+from mapreduce.records.inputs.remarks import hidden_in
 from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
 from p2p.cli.options import ring_of_up
 
@@ -25,7 +26,7 @@ __all__ = ["chosen_peers", "engine_options", "run_job", "streaming"]
 # Options of `submit` and `run` that say where and how a job runs, not what it does.
 _ENGINE_OPTIONS = (
     *("workers", "split_size", "memory", "temp_dir", "quiet", "report", "overwrite", "hidden"),
-    *("max_runtime", "task_timeout", "env"),
+    *("underscores", "max_runtime", "task_timeout", "env"),
     *("detach", "timeout", "replicas", "strict_replicas", "priority", "ttl", "keys", "cluster", "token"),
     *("via", "url_only"),
 )
@@ -156,7 +157,7 @@ def _plan_and_run(command_line: Any, given: dict[str, Any], downloads: str) -> i
     from mapreduce.extensions.streaming.tasks import WITHOUT_TAB, WITHOUT_TAB_WARNING
 
     plan = plan_job(
-        command_line, remote=given["peer"] is not None, downloads=downloads, hidden=given["hidden"]
+        command_line, remote=given["peer"] is not None, downloads=downloads, hidden=hidden_in(given)
     )
     for difference in plan.differences:
         click.echo(f"warning: {difference}", err=True)

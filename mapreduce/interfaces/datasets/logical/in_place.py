@@ -16,6 +16,7 @@ from mapreduce.interfaces.datasets.verb_functions import with_path
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.packing.specs.folder_guard import check_no_column_is_lost, omits_folder_columns
 from mapreduce.records.columns.plain_rows import Names
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.outputs.repeats import may_read
 
 __all__ = ["check_folder_columns_are_read"]
@@ -26,7 +27,7 @@ def check_folder_columns_are_read(session: Session, end: Node, output: str, part
     nodes = in_order([end])
     asked: set[Node] = {read for node in nodes for read in node.needs_folders_of}
     asked.update(in_order(list(filter(_reads_path, nodes))))
-    hidden = bool(session.options.get("hidden"))
+    hidden = hidden_in(session.options)
     for read in nodes:
         if not isinstance(read, Read) or read in asked or read.adds_folder_columns:
             continue

@@ -14,6 +14,7 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import LAUNCH_VARIABLE
 from mapreduce.planned import PlannedJob, PlannedStep
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import InputSource
 
 if TYPE_CHECKING:
@@ -71,7 +72,7 @@ class Facts(NamedTuple):
     def files(self, own: OwnInputs) -> Sequence[InputSource] | None:
         """Return an input's files; None if only the job can list them, or will say what is wrong."""
         try:
-            with self.session.engine.sources(own.paths, hidden=bool(self.option("hidden"))) as sources:
+            with self.session.engine.sources(own.paths, hidden=hidden_in(self.session.options)) as sources:
                 return sources
         except (JobError, OSError):
             return None

@@ -44,6 +44,7 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES, MAX_TASKS, Split, default_partit
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_on_peers
+from mapreduce.records.inputs.remarks import hidden_in
 
 __all__ = ["apply", "bare_reads", "with_own_read"]
 
@@ -130,7 +131,7 @@ def _has_same_tasks(session: Session, read: PlannedStep, step: PlannedStep) -> b
     own = replace(own_inputs(read), window=None)
     read = replace(read, inputs=own)
     try:
-        with session.engine.sources(own.paths, hidden=bool(session.options.get("hidden"))) as sources:
+        with session.engine.sources(own.paths, hidden=hidden_in(session.options)) as sources:
             splits = splits_of(PlannedJob(steps={"read": read}), read, sources, DEFAULT_SPLIT_BYTES)
     except (JobError, OSError):  # only the job can list this input, or it will say what is wrong with it
         return False

@@ -30,6 +30,7 @@ from mapreduce.packing.specs.bounds import MAX_STEPS
 from mapreduce.packing.specs.step_inputs import item_starts, splits_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, LAUNCH_VARIABLE
 from mapreduce.planned import PlannedJob, PlannedStep
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.reports.report.idle_slots import few_slots_warning
 from mapreduce.system.warning_lines import warn
 
@@ -113,7 +114,7 @@ def _tasks_of(step: PlannedStep, facts: Facts) -> int | None:
     if not _can_be_listed(own) or facts.option("encoding") or facts.option("skip_damaged_files"):
         return None
     try:
-        with facts.session.engine.sources(own.paths, hidden=bool(facts.option("hidden"))) as sources:
+        with facts.session.engine.sources(own.paths, hidden=hidden_in(facts.session.options)) as sources:
             return len(splits_of(alone, step, sources, facts.option("split_bytes") or DEFAULT_SPLIT_BYTES))
     except (JobError, OSError):  # the job will say what is wrong with this input
         return None

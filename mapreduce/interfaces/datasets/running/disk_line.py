@@ -13,6 +13,7 @@ from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import DEFAULT_REPLICAS, default_partitions, execution_order
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_on_peers, is_remote, is_ring
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.system.plain_text import counted, size_text
 
 __all__ = ["disk_line"]
@@ -69,5 +70,5 @@ def _inputs_of(step: PlannedStep) -> list[OwnInputs]:
 
 
 def _size_bytes(session: Session, path: str) -> int:
-    with session.engine.sources([path], hidden=bool(session.options.get("hidden"))) as sources:
+    with session.engine.sources([path], hidden=hidden_in(session.options)) as sources:
         return sum(source.size_bytes for source in sources)

@@ -39,6 +39,7 @@ from mapreduce.packing.specs.whole_tasks import with_division_options
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, MAX_TASKS, default_partitions
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import without_secrets
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import SPLIT_SLOP
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.sharing.lazy_share import planning_with
@@ -257,7 +258,7 @@ def _input_of(session: Session, job: PlannedJob, step: PlannedStep) -> str:
     if any(path == "-" or path.startswith(("ring:", "peers:")) for path in own.paths):
         return f"reads {shown}"  # only the job can list these
     alone = replace(job, steps={"first": step}, side_files={})
-    sources = sources_to_plan(alone, (), "", hidden=bool(session.options.get("hidden")))
+    sources = sources_to_plan(alone, (), "", hidden=hidden_in(session.options))
     split_bytes = session.options.get("split_bytes") or DEFAULT_SPLIT_BYTES
     splits = splits_of(alone, step, sources, split_bytes)
     size_bytes = sum(split.size_bytes for split in splits)

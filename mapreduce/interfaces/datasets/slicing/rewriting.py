@@ -38,6 +38,7 @@ from mapreduce.packing.specs.bounds import MAX_STEPS
 from mapreduce.packing.specs.step_inputs import SPREAD_TASKS, item_starts, splits_of
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, LAUNCH_VARIABLE, Split
 from mapreduce.planned import PlannedJob, PlannedStep
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.readers import Text
 from mapreduce.slices import Layout, Slice
 
@@ -232,7 +233,7 @@ def _splits_and_slices(
             starts = item_starts(inputs.items, alone)
             counts = [stop - start for start, stop in pairwise([*starts, len(inputs.items.values)])]
             return (), slices_of_items(counts, demand) if wants_slices else []
-        with session.engine.sources(inputs.paths, hidden=bool(session.options.get("hidden"))) as sources:
+        with session.engine.sources(inputs.paths, hidden=hidden_in(session.options)) as sources:
             splits = splits_of(alone, step, sources, DEFAULT_SPLIT_BYTES)
             reader = step.reader or Text()
             slices = slices_of_files(splits, reader, demand) if wants_slices else []

@@ -45,6 +45,7 @@ from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.plain_rows import MAX_COLUMNS
 from mapreduce.records.inputs.damage import ignoring_damage, is_damage
 from mapreduce.records.inputs.names import is_remote, is_url, shown
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Csv
@@ -460,7 +461,7 @@ def with_all_columns(reader: Csv, paths: Sequence[str]) -> Csv:
 def readable_files(session: Session, paths: Sequence[str]) -> list[InputSource]:
     """Return the files that this process can open."""
     readable = [path for path in paths if not needs_peers(path)]
-    return expand(readable, hidden=bool(session.options.get("hidden")))
+    return expand(readable, hidden=hidden_in(session.options))
 
 
 def _skips_bad_rows(session: Session) -> bool:

@@ -25,6 +25,7 @@ from mapreduce.interfaces.cli.job_flags import options_from
 from mapreduce.interfaces.cli.run_command import run
 from mapreduce.needs import CPU, parse_amounts
 from mapreduce.records.inputs.names import is_on_peers, is_ring, is_url, shown
+from mapreduce.records.inputs.remarks import Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.publishing import folders_of
 from mapreduce.system.plain_text import counted, plain_lines
@@ -37,10 +38,11 @@ __all__ = ["each"]
 
 _OF_THE_SESSION = (
     *("workers", "memory_bytes", "temp_dir", "hidden", "max_runtime_s", "keep_bytes", "report"),
-    *("replicas", "priority", "resubmit"),
+    *("replicas", "priority", "resubmit", "underscores"),
 )
 _BORROWED = (
     *("overwrite", "keep", "keep_in", "keep_size", "env", "quiet", "workers", "memory", "temp_dir", "hidden"),
+    "underscores",
     *("max_runtime", "report", "replicas", "priority", "resubmit", "via", "keys", "cluster", "token"),
 )
 MAX_LOOKED_AT = 1_000
@@ -102,14 +104,17 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     if output is None and re.search(r"(?<!\$)\{out\}|EACH_OUT", command):
         raise UsageError("{out} needs a directory for the files: name one with -o")
     if output is not None and not given["append"]:
-        inputs = without_leftovers(inputs, output, hidden=given["hidden"])
+        inputs = without_leftovers(inputs, output, hidden=hidden_in(given))
     if given["dry_run"]:
-        for file in expand(inputs, hidden=given["hidden"]):
+        remarks = Remarks()
+        files = expand(inputs, hidden=hidden_in(given), remarks=remarks)
+        remarks.refuse_undecided(given["underscores"])
+        for file in files:
             click.echo(os.fsencode(shown_command(command, variables_for(own_path(file.name), output or ""))))
         return 0
     peers = None if given["local"] else given["peer"] or ring_of_up(given)
     files = expand(
-        [path for path in inputs if not (is_ring(path) or is_on_peers(path))], hidden=given["hidden"]
+        [path for path in inputs if not (is_ring(path) or is_on_peers(path))], hidden=hidden_in(given)
     )
     from mapreduce.packing.user_code.environment import variables_of
     from mapreduce.system.own_secrets import hiding
