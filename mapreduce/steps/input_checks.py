@@ -227,13 +227,12 @@ def _check_json_fields(
     missing = [name for name in declared if name not in seen]
     for name in missing:
         problem = missing_column(name, seen)
-        if not read_all_records:
-            warn(f"JsonLines: the first records have {problem}")
-            continue
         similar_fields = set(columns_like(tuple(seen), name)) - set(declared)
-        if name in needed or similar_fields:
+        if similar_fields and not read_all_records:
+            raise InputError(f"JsonLines: the first records have {problem}; if both exist, name both")
+        if similar_fields or (name in needed and read_all_records):
             raise InputError(f"JsonLines: {problem}")
-        warn(f"JsonLines: the records have {problem}")
+        warn(f"JsonLines: the {'' if read_all_records else 'first '}records have {problem}")
 
 
 def _json_fields(

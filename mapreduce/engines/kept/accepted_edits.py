@@ -33,7 +33,6 @@ from mapreduce.tasks.caching.notes import (
     COLUMNS,
     FULL_RUN,
     METHOD,
-    NEW_ROWS,
     PREVIEW,
     REDONE,
     SAMPLE,
@@ -104,15 +103,8 @@ def decided(
     elif own is None:
         notes.append(note(PREVIEW))
     stored = _notes(used)
-    allowed = {version for words in noted(stored, NEW_ROWS) for version in words}
-    of_old_rows = [one for one in used if one.version.hex() not in allowed]
-    if own is None:
-        notes.append(note(NEW_ROWS, cached.version.hex()))
-    if cached.pays_again and of_old_rows:
-        notes.append(note(NEW_ROWS, *(one.version.hex() for one in of_old_rows)))
     return replace(
         cached,
-        refusal=_refusal(cached, of_old_rows),
         accepted=(cached.version, *earlier),
         accepts_edits=_accepts_edits(cached),
         began_ns=began_ns,
@@ -120,19 +112,6 @@ def decided(
         notes=tuple(notes),
         stored_notes=sum(map(is_note, own.ingredients)) if own else 0,
         columns=tuple(note(kind, *words) for kind in (COLUMNS, TYPE) for words in noted(stored, kind)),
-    )
-
-
-def _refusal(cached: Cached, of_old_rows: Sequence[Stored]) -> str:
-    """Say why a missing row is not computed; "" if it is. See `datasets.logical.row_changes`."""
-    if cached.pays_again or not (of_old_rows and cached.row_changes):
-        return ""
-    whats, keeps = (dict.fromkeys(texts) for texts in zip(*cached.row_changes, strict=True))
-    return (
-        f"is not called: cache {cached.name!r} has {counted(_rows(of_old_rows), 'result')} of an earlier "
-        f"release, but none for a row, perhaps because this release reads it differently: "
-        f"{'; '.join(whats)}. To keep the rows as they were, give their reader {', '.join(keeps)}. To pay "
-        "for the missing rows, pass pay_again=True beside cache="
     )
 
 

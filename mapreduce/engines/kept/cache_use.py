@@ -21,6 +21,7 @@ from mapreduce.engines.engine import ThisMachine
 from mapreduce.engines.kept import accepted_edits as edits
 from mapreduce.engines.kept.accepted_edits import counted
 from mapreduce.engines.kept.changed_reads import UsersSide
+from mapreduce.engines.kept.changed_rows import guarded
 from mapreduce.engines.kept.noted_lacks import ALL_WORK, Lack, lacked_tags
 from mapreduce.engines.kept.one_action import RunningAction
 from mapreduce.errors import JobError, RingreduceError
@@ -103,6 +104,7 @@ class CacheUse:
         occasion = self._occasion
         is_trial = occasion.limit is not None
         cached = edits.decided(cached, self._summary, occasion.side_files, self._began_ns, is_trial)
+        cached = guarded(cached, edits.used_versions(cached, self._summary))
         return replace(
             cached,
             notes=(*cached.notes, note(STORED_BY, self._project)) if self._project else cached.notes,

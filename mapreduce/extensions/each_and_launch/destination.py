@@ -19,7 +19,7 @@ from typing import Self
 from mapreduce.errors import OutputError, UsageError
 from mapreduce.extensions.each_and_launch.command_rows import PIECE_BYTES
 from mapreduce.records.inputs.names import is_on_peers, is_ring, is_url, shown
-from mapreduce.records.inputs.remarks import Hidden
+from mapreduce.records.inputs.remarks import Hidden, Remarks
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.growing import GrowingDirectory
@@ -33,7 +33,9 @@ from mapreduce.system.whole_files import entries_below
 __all__ = ["FileDestination", "without_leftovers"]
 
 
-def without_leftovers(inputs: Sequence[str], output: str, *, hidden: Hidden) -> Sequence[str]:
+def without_leftovers(
+    inputs: Sequence[str], output: str, remarks: Remarks, *, hidden: Hidden
+) -> Sequence[str]:
     """Return the inputs without what stopped runs have left in the output, unless nothing else is named.
 
     So a run whose output is inside its inputs reads the same files again after Ctrl-C.
@@ -45,7 +47,7 @@ def without_leftovers(inputs: Sequence[str], output: str, *, hidden: Hidden) -> 
     remaining = []
     for given in inputs:
         is_elsewhere = is_ring(given) or is_on_peers(given)
-        files = [] if is_elsewhere else expand([given], hidden=hidden)
+        files = [] if is_elsewhere else expand([given], hidden=hidden, remarks=remarks)
         names = [file.name for file in files if os.path.realpath(file.path) not in leftovers]
         remaining += names if len(names) < len(files) else [given]
     if not remaining or remaining == list(inputs):

@@ -31,7 +31,7 @@ from mapreduce.records.inputs.names import codec_of, one_line, shown
 from mapreduce.records.inputs.stored_position import stored_position
 from mapreduce.records.inputs.streams import open_stored
 from mapreduce.records.readers.file_checks import CHECK_BYTES
-from mapreduce.records.readers.folders import folder_columns, folder_values
+from mapreduce.records.readers.folders import FilledText, Instant, folder_columns, folder_values
 from mapreduce.system.warning_lines import warn
 
 if TYPE_CHECKING:
@@ -45,6 +45,7 @@ UNSEARCHED = ("ring:", "@")
 # A column keeps a dictionary of up to this stored size, if its pages are as small as indexes alone would be.
 DICTIONARY_BYTES = 64 << 10
 ENCODED_ROW_BYTES = 3
+_FOLDER_TYPES = {**ARROW_TYPES, Instant: pa.timestamp("us", "UTC"), FilledText: pa.string()}
 
 
 def read_parquet(
@@ -80,9 +81,9 @@ def read_parquet(
         lacking = {column: kind for column, kind in of_all_files.items() if column not in typed}
         lacking |= _types_of_guesses(reader, source.schema)
         null_folders = {
-            column: ARROW_TYPES[kind]
+            column: _FOLDER_TYPES[kind]
             for column, kind in (reader.folder_types or {}).items()
-            if column in constants and constants[column] is None and kind in ARROW_TYPES
+            if column in constants and constants[column] is None and kind in _FOLDER_TYPES
         }
         in_order = dict.fromkeys([*of_all_files, *present])
         seen.update(in_order)

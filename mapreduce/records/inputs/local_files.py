@@ -16,7 +16,8 @@ from __future__ import annotations
 
 import os
 import stat
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from mapreduce.errors import InputError
@@ -35,7 +36,9 @@ from mapreduce.records.inputs.remarks import (
 from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["LocalFile", "NoFiles", "absolute", "has_magic", "local_files", "with_home"]
+__all__ = ["LocalFile", "NoFiles", "absolute", "has_magic", "local_files", "own_output", "with_home"]
+
+_own_outputs: list[str] = []
 
 
 class NoFiles(InputError):
@@ -126,6 +129,16 @@ def _holds_empty_output(directory: str) -> bool:
         return False
 
 
+@contextmanager
+def own_output(path: str) -> Iterator[None]:
+    """Within the block, a directory may be unfinished: this process goes on writing it, inside its inputs."""
+    _own_outputs.append(real := os.path.realpath(path))
+    try:
+        yield
+    finally:
+        _own_outputs.remove(real)
+
+
 def _finished(files: list[LocalFile], prefix: str) -> list[LocalFile]:
     """Return the files, or raise `InputError` if one is in a directory that is still to be written."""
     folders = {file.path[: file.path.rfind("/") + 1] or "./" for file in files}
@@ -139,7 +152,11 @@ def _finished(files: list[LocalFile], prefix: str) -> list[LocalFile]:
             )
     outputs = {f"{outer}/" for folder in folders for outer in outputs_around(folder[:-1])}
     for folder in sorted(folders | outputs):
-        if os.path.exists(f"{folder}_temporary") and not os.path.exists(f"{folder}_SUCCESS"):
+        if (
+            os.path.exists(f"{folder}_temporary")
+            and not os.path.exists(f"{folder}_SUCCESS")
+            and os.path.realpath(folder) not in _own_outputs
+        ):
             raise unfinished(prefix + folder)
     return files
 
@@ -237,7 +254,8 @@ def _globbed(pattern: str, prefix: str, hidden: Hidden, remarks: Remarks) -> lis
     if directories:
         files = _with_directories(files, directories, prefix, hidden, remarks)
     if not files and not any(map(_holds_empty_output, outputs)):
-        raise NoFiles(f"{shown(prefix + pattern)}: no file matches the pattern{_brackets(pattern, prefix)}")
+        hint = _brackets(pattern, prefix) or remarks.hint
+        raise NoFiles(f"{shown(prefix + pattern)}: no file matches the pattern{hint}")
     return files
 
 

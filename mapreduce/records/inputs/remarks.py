@@ -139,6 +139,11 @@ class Remarks:
         if Remark.UNDERSCORE in self.counts and underscores != "skip":
             raise InputError(f"{self._line(Remark.UNDERSCORE)}; {UNDERSCORE_REMEDY}")
 
+    @property
+    def hint(self) -> str:
+        """The end of an error about a pattern without files."""
+        return ", but names with _ were left out: see --underscores read" * (Remark.UNDERSCORE in self.counts)
+
     def example(self, kind: Remark) -> str:
         """Return one name of a kind that was counted."""
         return self._examples[kind]

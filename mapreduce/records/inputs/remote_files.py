@@ -185,7 +185,7 @@ def _list_files(url: str, given: str, hidden: Hidden, remarks: Remarks) -> list[
         matches = _matches(store, path.rstrip("/"))
         matches = [info for info in matches if _is_directory(info) or not wants_directory]
         files = _files_of_matches(store, path, matches, hidden, remarks)
-        why_empty = "no file matches the pattern"
+        why_empty = f"no file matches the pattern{remarks.hint}"
     else:
         info = store.request(_info, path)
         may_be_marker = store.is_bucket and (wants_directory or info.get("size") == 0)

@@ -97,13 +97,16 @@ class Text:
             `bytes.decode`.
         max_record_bytes: A longer line is an error.
         delimiter: It ends a record instead of a line end, such as "\\n\\n" for paragraphs. The records are
-            those of `text.split(delimiter)`, without an empty last one; line ends stay as they are.
+            those of `text.split(delimiter)`, without an empty last one. If it has "\\n" but no "\\r", each
+            "\\r\\n" of the text is read as "\\n" first.
+        exact_line_ends: True matches the delimiter exactly, and leaves line ends as they are.
     """
 
     encoding: str = "utf-8"
     errors: str = "strict"
     max_record_bytes: int = MAX_RECORD_BYTES
     delimiter: str | None = field(default=None, kw_only=True)
+    exact_line_ends: bool = field(default=False, kw_only=True)
 
     gives_pairs: ClassVar[bool] = False
     column_name: ClassVar[str] = "line"
@@ -115,6 +118,12 @@ class Text:
             from mapreduce.records.readers.delimited import check_delimiter
 
             check_delimiter(self.delimiter, codec)
+
+    @property
+    def translates_line_ends(self) -> bool:
+        """True when the line ends of Windows count as those in the delimiter."""
+        delimiter = self.delimiter or ""
+        return "\n" in delimiter and "\r" not in delimiter and not self.exact_line_ends
 
     @property
     def batch_kinds(self) -> tuple[str, ...]:

@@ -12,6 +12,8 @@ compute the same f(b) from the bytes around b, so no record is lost or doubled. 
 delimiters has one border, and belongs to the split that contains this border. No task reads backwards through
 it.
 
+If the delimiter has a line end, all this holds for the text in which each "\\r\\n" is "\\n".
+
 Bytes can be searched in UTF-8 and in encodings of one byte for each character. In others, such as Shift JIS,
 the delimiter's bytes may be part of another character. Those files are decoded from their start by one task.
 
@@ -24,8 +26,9 @@ import codecs
 import re
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass, replace
-from itertools import accumulate
-from typing import Any, BinaryIO
+from itertools import accumulate, repeat
+from operator import add
+from typing import Any, AnyStr, BinaryIO
 
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.plan import Split
@@ -37,7 +40,6 @@ from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, place
 from mapreduce.records.readers.decoded_lines import BAD_MARK, MarkingDecoder
 from mapreduce.records.readers.lines import MARK, TAIL_BYTES, check_whole, codec_name, not_decodable
-from mapreduce.system.warning_lines import warn
 
 __all__ = ["check_delimiter", "delimited_batches", "is_searchable"]
 
@@ -96,6 +98,8 @@ class _Cutter:
         self._batch_bytes = batch_bytes
         self._delimiter = reader.delimiter.encode(codec)
         self._border = _border_pattern(self._delimiter)
+        self._translates = reader.translates_line_ends
+        self._longest_bytes = len(self._delimiter) * (1 + self._translates)  # of a delimiter in the file
         self._data = b""
         self._offset = 0  # of `_data` in the file
         self._check = LineEndCheck(split.name, codec)
@@ -108,28 +112,34 @@ class _Cutter:
             return
         while True:
             has_more = self._read_more()
-            if split.start == self._offset == 0:
-                _warn_of_line_ends(self._reader, self._data.decode("latin-1"), split.name)
             last = self._border_from(max(split.end, begin + 1)) if split.end >= 0 else None
             stop = None if last is None else last - self._offset
-            *records, rest = self._data[begin - self._offset : stop].split(self._delimiter)
+            data = self._data[begin - self._offset : stop]
+            translates = self._translates and b"\r" in data
+            if translates:
+                (*records, rest), ends = _split_at_any_line_ends(data, self._delimiter)
+            else:
+                *records, rest = data.split(self._delimiter)
+                ends = None
+            if not (has_more or begin or records):
+                _check_line_ends(self._reader, rest.decode("latin-1"), split.name)
             if not has_more and rest and (begin or records or rest != codecs.BOM_UTF8):
                 records.append(rest)
             if records:
-                batch = _RecordBatch(split, begin, records, self._delimiter, self._codec, self._reader.errors)
+                batch = _RecordBatch(split, begin, records, ends, self._reader, self._codec)
                 yield batch
                 begin += batch.size_bytes
             if last is not None or not has_more:
                 return
-            if len(rest) >= self._reader.max_record_bytes + len(self._delimiter):
+            if len(rest) >= self._reader.max_record_bytes + self._longest_bytes:
                 raise _too_long(self._reader, place(split.name, split.path, begin), "bytes")
-            self._drop_before(begin - len(self._delimiter))
+            self._drop_before(begin - self._longest_bytes)
 
     def _first_border(self) -> int | None:
         """Return where the split's first record begins; None if it has none."""
         split = self._split
         # A border needs its own delimiter, and one that may overlap it.
-        context_bytes = max(2 * len(self._delimiter), CONTEXT_BYTES)
+        context_bytes = max(2 * self._longest_bytes, CONTEXT_BYTES)
         self._offset = max(0, split.start - context_bytes)
         self._check = LineEndCheck(split.name, self._codec, self._offset)
         with reading(split.name):
@@ -146,8 +156,19 @@ class _Cutter:
 
     def _border_from(self, least: int) -> int | None:
         """Return the first border at or behind a byte of the file, if it has been read."""
-        found = self._border.search(self._data, max(0, least - len(self._delimiter) - self._offset))
-        return None if found is None else self._offset + found.end()
+        at = least - self._offset
+        if not (self._translates and at <= len(self._data)):
+            found = self._border.search(self._data, max(0, at - len(self._delimiter)))
+            return None if found is None else self._offset + found.end()
+        start = max(0, at - 2 * self._longest_bytes)
+        before = len(self._data[start:at].replace(b"\r\n", b"\n"))
+        text = self._data[start:].replace(b"\r\n", b"\n")
+        if (found := self._border.search(text, max(0, before - len(self._delimiter)))) is None:
+            return None
+        end = start + found.end()
+        while (start := self._data.find(b"\r\n", start, end + 1) + 2) > 1:  # each was a byte shorter
+            end += 1
+        return self._offset + end
 
     def _read_more(self) -> bool:
         split = self._split
@@ -169,6 +190,17 @@ class _Cutter:
             self._offset = offset
 
 
+def _split_at_any_line_ends(text: AnyStr, delimiter: AnyStr) -> tuple[list[AnyStr], list[int]]:
+    """Return the pieces between the delimiters, and the length of each delimiter."""
+    pattern = "(" + r"\r?\n".join(map(re.escape, _as_text(delimiter).split("\n"))) + ")"
+    pieces = re.split(pattern.encode("latin-1") if isinstance(text, bytes) else pattern, text)
+    return pieces[::2], list(map(len, pieces[1::2]))
+
+
+def _as_text(delimiter: str | bytes) -> str:
+    return delimiter if isinstance(delimiter, str) else delimiter.decode("latin-1")
+
+
 def _border_pattern(delimiter: bytes) -> re.Pattern[bytes]:
     """Match the delimiter, unless an earlier occurrence overlaps it."""
     shifts = [shift for shift in range(1, len(delimiter)) if delimiter.startswith(delimiter[shift:])]
@@ -177,18 +209,29 @@ def _border_pattern(delimiter: bytes) -> re.Pattern[bytes]:
 
 
 class _RecordBatch(Batch):
-    """Records that are still bytes, of which the first begins at byte `offset` of the file."""
+    """Records that are still bytes, of which the first begins at byte `offset` of the file.
+
+    With `ends`, the lengths of their delimiters, their line ends are translated.
+    """
 
     def __init__(
-        self, split: Split, offset: int, records: list[bytes], delimiter: bytes, codec: str, errors: str
+        self,
+        split: Split,
+        offset: int,
+        records: list[bytes],
+        ends: list[int] | None,
+        reader: Text,
+        codec: str,
     ) -> None:
-        super().__init__(split.name, sum(map(len, records)) + len(records) * len(delimiter))
+        self._delimiter_bytes = len((reader.delimiter or "").encode(codec))
+        ends_bytes = len(records) * self._delimiter_bytes if ends is None else sum(ends)
+        super().__init__(split.name, sum(map(len, records)) + ends_bytes)
         self._path = split.path
         self._offset = offset
         self._records = records
-        self._delimiter = delimiter
+        self._ends = ends
         self._codec = codec
-        self._errors = errors
+        self._errors = reader.errors
 
     @property
     def records(self) -> list[Any]:
@@ -198,7 +241,7 @@ class _RecordBatch(Batch):
             raise next(record for record in self.each() if isinstance(record, InputError)) from None
         if self._offset == 0:
             texts[0] = texts[0].removeprefix(MARK)
-        return texts
+        return texts if self._ends is None else list(map(_translated, texts))
 
     def each(self) -> Iterator[Any]:
         for record, start in zip(self._records, self._starts(), strict=True):
@@ -208,6 +251,7 @@ class _RecordBatch(Batch):
                 where = f"{shown(self.name)}, byte {start + error.start:,}"
                 yield InputError(f"{where}: {not_decodable(self._codec, error)}")
             else:
+                text = text if self._ends is None else _translated(text)
                 yield text if start else text.removeprefix(MARK)
 
     def record_bytes(self) -> float:
@@ -220,7 +264,7 @@ class _RecordBatch(Batch):
         return [f"{shown(self.name)}, byte {start:,}" for start in self._starts()]
 
     def _starts(self) -> list[int]:
-        sizes = (len(record) + len(self._delimiter) for record in self._records[:-1])
+        sizes = map(add, map(len, self._records[:-1]), self._ends or repeat(self._delimiter_bytes))
         return list(accumulate(sizes, initial=self._offset))
 
 
@@ -272,10 +316,15 @@ def _decoded_batches(
         text = rest + decoder.decode(chunk)
         if is_at_start and text:
             text, is_at_start = text.removeprefix(MARK), False
-            _warn_of_line_ends(reader, text, name)
-        *texts, rest = text.split(reader.delimiter)
+        translates = reader.translates_line_ends and "\r" in text
+        delimiter = reader.delimiter or ""
+        *texts, rest = _split_at_any_line_ends(text, delimiter)[0] if translates else text.split(delimiter)
         if rest and not chunk:
+            if first == 1 and not texts:
+                _check_line_ends(reader, rest, name)
             texts.append(rest)
+        if translates:
+            texts = list(map(_translated, texts))
         if texts:
             problems = decoder.take_problems(sum(one.count(BAD_MARK) for one in texts))
             yield _DecodedBatch(name, size_bytes, first, texts, problems)
@@ -283,7 +332,7 @@ def _decoded_batches(
             size_bytes = 0
         if not chunk:
             return
-        if len(rest) >= reader.max_record_bytes + len(reader.delimiter or ""):
+        if len(rest) >= reader.max_record_bytes + len(delimiter) * (1 + translates):
             raise _too_long(reader, f"{shown(name)}, record {first:,}", "characters")
 
 
@@ -294,13 +343,17 @@ def _too_long(reader: Text, where: str, unit: str) -> InputError:
     )
 
 
-def _warn_of_line_ends(reader: Text, beginning: str, name: str) -> None:
-    """Warn if a file from Windows would be one record."""
-    delimiter = reader.delimiter or ""
-    on_windows = delimiter.replace("\n", "\r\n")
-    if "\r" not in delimiter and delimiter not in beginning and on_windows in beginning:
-        warn(
-            f"the lines of {shown(name)} end with '\\r\\n', so the delimiter {delimiter!r} does not match; "
-            f"use {on_windows!r}",
-            kind="a delimiter without a carriage return",
+def _translated(text: str) -> str:
+    return text.replace("\r\n", "\n")
+
+
+def _check_line_ends(reader: Text, whole: str, name: str) -> None:
+    """Refuse a file that is one record only because the delimiter has the line ends of Windows."""
+    plain = _translated(reader.delimiter or "")
+    if reader.exact_line_ends or plain == reader.delimiter or "\r" in whole:
+        return
+    if plain in whole.rstrip("\n"):
+        raise InputError(
+            f"{shown(name)}: its lines end with '\\n', so the delimiter {reader.delimiter!r} does not match; "
+            f"use {plain!r}, which matches both kinds of files, or exact_line_ends=True if it is one record"
         )

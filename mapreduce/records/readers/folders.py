@@ -15,7 +15,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 
@@ -32,6 +32,19 @@ _UNRECORDED = "any"
 TYPE_OF_WORD: Mapping[str, type] = {
     kind.__name__.lower(): kind for kind in (str, int, float, bool, date, datetime, Decimal)
 }
+
+
+class Instant(datetime):
+    """The type of a Delta table's partition of timestamps, whose folders have them in UTC."""
+
+
+class FilledText(str):
+    """The type of a Delta table's partition of text, which is null where it is empty."""
+
+    __slots__ = ()
+
+
+OF_DELTA: Mapping[type, type] = {Instant: datetime, FilledText: str}
 
 
 def folder_columns(input_name: str) -> dict[str, str | None]:
@@ -61,12 +74,19 @@ def folder_values(
         if selected is None or column in selected:
             kind = types.get(column) or folder_type(text or "")
             try:
-                values[column] = converted(text, kind)
+                values[column] = _value_of(text, kind)
             except NOT_CONVERTIBLE:
-                name = "float" if issubclass(kind, float) else kind.__name__
+                name = "float" if issubclass(kind, float) else OF_DELTA.get(kind, kind).__name__
                 problem = f"the folder name {column}={text} has no valid {name}"
                 raise InputError(f"{shown(input_name)}: {problem}") from None
     return values
+
+
+def _value_of(text: str | None, kind: type) -> Any:
+    value = converted(text, OF_DELTA.get(kind, kind))
+    if kind is Instant and value is not None:
+        return value.replace(tzinfo=UTC)
+    return value or None if kind is FilledText else value
 
 
 def folder_type(text: str) -> type:

@@ -16,8 +16,12 @@ from __future__ import annotations
 import csv
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from itertools import islice
 from typing import TYPE_CHECKING
+
+from mapreduce.records.values.columns import short_repr
 
 if TYPE_CHECKING:
     from mapreduce.records.readers.tables import Csv
@@ -27,10 +31,16 @@ Row = list[str]
 DELIMITERS = ";\t|,^~\x01"  # the last is Hive's
 # Comes before any advice that takes the first line for a header or a title: that would drop a row of data.
 NO_HEADER = "if the file has no header, name its columns with Csv(header=(…))"
+IS_HEADER = "if this line is the header, read with Csv(header=True)"
 # So many lines behind the header are looked at.
 LINES_BEHIND = 2
+# And so many, if those leave a doubt; see `first_rows`.
+JUDGED_LINES = 50
 _SEPARATOR = re.compile(r'"?sep=([^\w\s"]|\t)"?(?:\1|\s)*', re.IGNORECASE)
 _NUMBER = re.compile(r"[-+]?[\d.,]*\d[\d.,]*%?")
+# A comment, a truth value, or a digit that is no part of a word such as "x1".
+_NO_NAMES = re.compile(r"^(#|//|```)|\b(\d|true\b|false\b)", re.IGNORECASE)
+_DIGIT = re.compile(r"\d")
 _QUOTED_BEHIND_BLANKS = re.compile(r" +\".*\"", re.DOTALL)
 
 
@@ -44,7 +54,7 @@ class Beginning:
         columns: It is None if rows are read as lists.
         unnamed: This many columns at the end have no name in the file.
         header: It holds the header's fields as they were given, before any column is renamed.
-        is_spaced: A space follows every delimiter, and the reader's settings make it part of the field.
+        is_spaced: A space follows every delimiter. The reader has left that open, and must skip it.
     """
 
     lines: int
@@ -76,7 +86,11 @@ def strict_rows(dialect: Csv, lines: Iterable[str], delimiter: str) -> Iterator[
         from mapreduce.records.readers.quoted_escapes import with_literal_escapes_doubled
 
         lines = with_literal_escapes_doubled(
-            lines, delimiter, dialect.quotechar, dialect.escapechar, skips_spaces=dialect.skipinitialspace
+            lines,
+            delimiter,
+            dialect.quotechar,
+            dialect.escapechar,
+            skips_spaces=bool(dialect.skipinitialspace),
         )
     return csv.reader(
         lines,
@@ -84,17 +98,20 @@ def strict_rows(dialect: Csv, lines: Iterable[str], delimiter: str) -> Iterator[
         quotechar=dialect.quotechar,
         quoting=csv.QUOTE_NONE if dialect.quotechar is None else csv.QUOTE_MINIMAL,
         escapechar=dialect.escapechar,
-        skipinitialspace=dialect.skipinitialspace,
+        skipinitialspace=bool(dialect.skipinitialspace),
         strict=True,
     )
 
 
-def beginning_of(dialect: Csv, lines: Sequence[str], at_end: bool) -> Beginning | None:
+def beginning_of(
+    dialect: Csv, lines: Sequence[str], at_end: bool, *, is_part: bool = False
+) -> Beginning | None:
     """Read the beginning of a table.
 
     Args:
         lines: These are the file's first lines, each ended by a newline character.
         at_end: The file has no further lines.
+        is_part: A job has written it, so it has no title or comment. But it may lack a header.
 
     Returns:
         What was found; None if more lines are needed.
@@ -110,7 +127,10 @@ def beginning_of(dialect: Csv, lines: Sequence[str], at_end: bool) -> Beginning 
     if lines and (separator := _SEPARATOR.fullmatch(lines[0].removesuffix("\n"))):
         delimiter, at = separator[1], max(1, at)
     if header is not True:
-        return Beginning(at, 0, delimiter, header or None, header=list(header) if header else None)
+        if len(lines) < at + JUDGED_LINES and not at_end and dialect.skipinitialspace is None:
+            return None
+        is_spaced = _has_spaced_rows(dialect, lines, at, delimiter)
+        return Beginning(at, 0, delimiter, header or None, 0, list(header) if header else None, is_spaced)
     empty_rows = 0
     while True:
         if at >= len(lines):
@@ -128,13 +148,113 @@ def beginning_of(dialect: Csv, lines: Sequence[str], at_end: bool) -> Beginning 
         if any(field.strip() for field in row):
             break
         empty_rows, at = empty_rows + 1, at + used
-    behind = [line for line in lines[at + used :] if line.strip()][:LINES_BEHIND]
+    behind = list(islice(filter(str.strip, islice(lines, at + used, None)), LINES_BEHIND))
     if len(behind) < LINES_BEHIND and not at_end:
         return None
-    is_spaced = _check(row, at, "".join(lines[at : at + used]), behind, delimiter, dialect)
+    written = "".join(lines[at : at + used])
+    may_be_spaced = dialect.skipinitialspace is None and f"{delimiter} " in "".join([written, *behind])
+    may_be_other = dialect.doubts_header and _may_be_no_header(written, behind, delimiter)
+    if (may_be_spaced or may_be_other) and len(lines) < at + used + JUDGED_LINES and not at_end:
+        return None
+    if may_be_other and not is_part:
+        _check_comments(lines, at, delimiter)
+    if may_be_spaced and (
+        _are_spaced(dialect, [written], delimiter)
+        or _has_spaced_rows(dialect, lines, at + used, delimiter, len(row))
+    ):
+        found = beginning_of(replace(dialect, skipinitialspace=True), lines, at_end)
+        return found and replace(found, is_spaced=True)
+    _check(row, at, written, behind, delimiter, dialect)
+    if may_be_other:
+        _check_is_header(dialect, row, lines, range(at, at + used), delimiter, is_part=is_part)
     columns = _named(row, at, dialect.number_repeated)
     unnamed = next(number for number, name in enumerate(reversed(row)) if name)
-    return Beginning(at + used, empty_rows, delimiter, columns, unnamed, row, is_spaced)
+    return Beginning(at + used, empty_rows, delimiter, columns, unnamed, row)
+
+
+def _sound_rows(dialect: Csv, lines: Sequence[str], delimiter: str) -> list[Row]:
+    """Return the rows before the first mistake, without the empty ones."""
+    rows: list[Row] = []
+    with suppress(csv.Error):
+        rows.extend(strict_rows(dialect, lines, delimiter))
+    return [row for row in rows if "".join(row).strip()]
+
+
+def _are_spaced(dialect: Csv, lines: Sequence[str], delimiter: str) -> bool:
+    """Tell whether a space follows each delimiter. One within quotes is part of the text."""
+    from mapreduce.records.readers.first_rows import is_spaced
+
+    rows = _sound_rows(dialect, lines, delimiter)
+    skipping = replace(dialect, skipinitialspace=True)
+    return delimiter != " " and is_spaced(rows) and rows != _sound_rows(skipping, lines, delimiter)
+
+
+def _has_spaced_rows(dialect: Csv, lines: Sequence[str], at: int, delimiter: str, width: int = 0) -> bool:
+    """Tell whether the rows from a line on are spaced, although no header shows it."""
+    judged = lines[at : at + JUDGED_LINES]
+    if dialect.skipinitialspace is not None or width == 1 or f"{delimiter} " not in "".join(judged[:2]):
+        return False
+    if not _are_spaced(dialect, judged, delimiter):
+        return False
+    from mapreduce.records.readers.first_rows import is_value
+
+    fields = {
+        (column, one) for row in _sound_rows(dialect, judged, delimiter) for column, one in enumerate(row)
+    }
+    filled = [(column, one) for column, one in fields if column and one.strip()]
+    # The texts of one column may all begin with a space, as the completions of prompts do.
+    if len({column for column, _ in filled}) == 1 and not any(is_value(one) for _, one in filled):
+        raise HeaderError(
+            at,
+            f"each field of one column begins with a space, as {short_repr(min(filled)[1])} does; to remove "
+            "it, read with Csv(skipinitialspace=True), and to keep it, with Csv(skipinitialspace=False)",
+        )
+    return True
+
+
+def _may_be_no_header(written: str, behind: Sequence[str], delimiter: str) -> bool:
+    """Clear most files quickly: they have a line of words, and then a row with a number."""
+    value = re.compile(rf"(?:^|{re.escape(delimiter)})[^\w{re.escape(delimiter)}]*\d")
+    if _NO_NAMES.search(written):
+        return True
+    return len(behind) > 1 and not value.search(behind[0]) and _DIGIT.search(behind[1]) is not None
+
+
+def _check_comments(lines: Sequence[str], at: int, delimiter: str) -> None:
+    from mapreduce.records.readers.first_rows import comment_lines
+
+    if count := comment_lines(lines[at : at + JUDGED_LINES], delimiter):
+        fence = ", footer_lines=1" if lines[at].startswith("```") else ""
+        raise HeaderError(
+            at,
+            f"this line is like a comment; if the table begins in line {at + count + 1}, read with "
+            f"Csv(skip_lines={at + count}{fence}); {IS_HEADER}",
+        )
+
+
+def _check_is_header(
+    dialect: Csv, row: Row, lines: Sequence[str], own: range, delimiter: str, *, is_part: bool
+) -> None:
+    """Refuse a row of data, or a title that is as wide as its table. It is in the lines `own`."""
+    from mapreduce.records.readers.first_rows import is_data, is_value, word_above_values
+
+    judged = lines[own.stop : own.stop + JUDGED_LINES]
+    rows = [one for one in _sound_rows(dialect, judged, delimiter) if len(one) == len(row) and one != row]
+    written, quote = "".join(lines[own.start : own.stop]), dialect.quotechar
+    # R puts quotes around a name that could pass for a number.
+    quoted = [at for at, name in enumerate(row) if is_value(name) and f"{quote}{name}{quote}" in written]
+    is_marked = bool(quoted) and not any(f"{quote}{one[quoted[0]]}{quote}" in "".join(judged) for one in rows)
+    if not is_marked and is_data(row, rows, dialect.nulls):
+        example = short_repr(next(filter(is_value, row)))
+        raise HeaderError(
+            own.start, f"this line is like a row of data, with {example}; {NO_HEADER}; {IS_HEADER}"
+        )
+    if len(rows) > 1 and not is_part and (word := word_above_values(rows, dialect.nulls)):
+        raise HeaderError(
+            own.start,
+            f"the next row is like a header too, since {short_repr(word)} is the only word above numbers or "
+            f"dates; if this line is a title, read with Csv(skip_lines={own.stop}); {IS_HEADER}",
+        )
 
 
 def _explained(error: csv.Error) -> str:
@@ -163,21 +283,18 @@ def _named(row: Row, at: int, number_repeated: bool) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _check(row: Row, at: int, written: str, behind: Sequence[str], delimiter: str, dialect: Csv) -> bool:
+def _check(row: Row, at: int, written: str, behind: Sequence[str], delimiter: str, dialect: Csv) -> None:
     """Refuse a header that is likely none, or of another form than the reader was told.
 
     Args:
         row: It holds the header's fields, from the line with the index `at`.
         written: It is the header's text in the file.
         behind: These lines follow the header.
-
-    Returns:
-        Whether a blank stands behind every delimiter.
     """
     if len(row) == 1:
         _check_delimiter(row[0], at, behind, delimiter)
     if "" not in row and ' "' not in "".join(behind) and not any(name[:1].isspace() for name in row):
-        return False  # as most tables; parsing a line costs as much as all of this
+        return  # as most tables; parsing a line costs as much as all of this
     try:
         rows = [next(strict_rows(dialect, [line], delimiter), []) for line in behind]
     except csv.Error:
@@ -199,8 +316,6 @@ def _check(row: Row, at: int, written: str, behind: Sequence[str], delimiter: st
             f"is a title, read with Csv(skip_lines={at + 1}); if it is the header, name all columns, as in "
             f"Csv(skip_lines={at + 1}, header=('id', 'name'))",
         )
-    fields = [field for one in (row, *rows) for field in one[1:]]
-    return bool(rows) and len(row) > 1 and all(field.startswith(" ") for field in fields)
 
 
 def _is_title(row: Row, behind: Row) -> bool:

@@ -29,7 +29,14 @@ from mapreduce.records.inputs.names import is_in_archive, is_url, links_of, one_
 from mapreduce.records.inputs.remarks import Remark, Remarks
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.table_marks import DELTA, ICEBERG, kind_by_markers, near_roots
-from mapreduce.records.readers.folders import agreed_types, folder_columns, folder_type
+from mapreduce.records.readers.folders import (
+    OF_DELTA,
+    FilledText,
+    Instant,
+    agreed_types,
+    folder_columns,
+    folder_type,
+)
 
 if TYPE_CHECKING:
     from mapreduce.records.readers.parquet import Parquet
@@ -47,7 +54,8 @@ _DELTA_FILE = re.compile(r"/part-\d{5}-[-0-9a-f]{36}[-.]c\d{3}")
 _PARTITION_TYPES: dict[str, type] = {
     **dict.fromkeys(("byte", "short", "integer", "long"), int),
     **dict.fromkeys(("float", "double"), float),
-    **dict.fromkeys(("timestamp", "timestamp_ntz"), datetime),
+    "timestamp": Instant,
+    "timestamp_ntz": datetime,
     "boolean": bool,
     "date": date,
     "decimal": Decimal,
@@ -64,7 +72,8 @@ def with_partition_types(reader: Parquet, files: Sequence[InputSource]) -> Parqu
             from deltalake import DeltaTable
 
             for name, kind in _partition_types(DeltaTable(root)).items():
-                declared.setdefault(name, set()).add(kind)
+                has_empty = kind is str and any(folder_columns(file.name).get(name) == "" for file in files)
+                declared.setdefault(name, set()).add(FilledText if has_empty else kind)
     agreed = {name: kinds.pop() for name, kinds in declared.items() if len(kinds) == 1}
     return replace(reader, folder_types={**agreed, **(reader.folder_types or {})}) if agreed else reader
 
@@ -204,7 +213,7 @@ def _delta_files(root: str, where: str, warn: Callable[[str], Any], typed: Colle
     for name, kind in untyped.items():  # as when two tables of one reader disagree
         texts = filter(None, (folder_columns(path)[name] for path in paths))
         if any(folder_type(text) is not kind for text in texts):
-            remedy = f"read it with Parquet(folder_types={{{name!r}: {kind.__name__}}})"
+            remedy = f"read it with Parquet(folder_types={{{name!r}: {OF_DELTA.get(kind, kind).__name__}}})"
             warn(f"{where} whose column {name!r} does not get its declared type; {remedy}")
     live = {f"{root}/{path}" for path in paths}
     if not is_url(root) and (lost := min((path for path in live if not os.path.exists(path)), default="")):

@@ -13,6 +13,7 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.plan import Split
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.field_types import check_types
+from mapreduce.records.readers.folders import OF_DELTA
 from mapreduce.records.readers.selection import check_selection
 
 OPERATORS = ("==", "!=", "<", "<=", ">", ">=", "in")
@@ -70,7 +71,13 @@ class Parquet:
         require_arrow("Parquet()")
         check_selection(self)
         if self.folder_types is not None:
-            check_types("Parquet: folder_types", self.folder_types)
+            given = self.folder_types
+            if isinstance(given, dict):
+                given = {
+                    name: OF_DELTA.get(kind, kind) if isinstance(kind, type) else kind
+                    for name, kind in given.items()
+                }
+            check_types("Parquet: folder_types", given)
         object.__setattr__(self, "where", _checked_conditions(self.where))
 
     def alignment_bytes(self, path: str) -> int:  # noqa: ARG002  # all files are alike

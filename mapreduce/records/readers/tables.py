@@ -19,6 +19,7 @@ import csv
 import io
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
+from copy import copy
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from typing import ClassVar
@@ -28,7 +29,7 @@ from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.plan import Split
 from mapreduce.records.inputs.names import is_remote, shown
 from mapreduce.records.inputs.streams import first_bytes
-from mapreduce.records.outputs.styles import is_escaped_part
+from mapreduce.records.outputs.styles import is_escaped_part, is_part
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, selected
 from mapreduce.records.readers.decoded_lines import TextBatch
@@ -52,7 +53,6 @@ from mapreduce.records.readers.table_rows import (
 )
 
 HEADER_BYTES = 64 << 10
-SPACED = "tables with spaces after delimiters, see Csv(skipinitialspace=True)"
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +67,9 @@ class Csv:
     Attributes:
         delimiter: This single character separates the fields.
         quotechar: This character quotes a field. With None, quotes are ordinary characters.
-        header: True if each file begins with the names of the columns. For files without a header, give a
-            tuple of names, or False to get each row as a list.
+        header: By default each file begins with the names of the columns, and a first line that looks like
+            data, a title or a comment is an error. True takes it for the names all the same. For files
+            without a header, give a tuple of names, or False to get each row as a list.
         encoding, errors, max_record_bytes: They work as in `Text`.
         multiline: Set it to False if no quoted field contains a line break. Several tasks can then share a
             large file.
@@ -77,11 +78,13 @@ class Csv:
         escapechar: It makes the next character literal. Files from MySQL need a backslash.
         escape_only_in_quotes: True for files of Spark: `escapechar` counts only inside quotes, before a quote
             or itself. So `c:\x` keeps its backslash.
-        skipinitialspace: True ignores spaces after a delimiter.
+        skipinitialspace: True ignores spaces after a delimiter, and False keeps them. By default they are
+            ignored in a file whose header or first rows have one after each delimiter.
         decimal, thousands: Numbers are written with these separators. With decimal="," and thousands=".", the
             field "1.234,5" is read as "1234.5".
         number_repeated: True renames a second column `a` to `a_2`. Otherwise a repeated name is an error.
-        empty_rows: True keeps rows whose fields are all empty, such as ",,".
+        empty_rows: True keeps rows whose fields are all empty, such as ",,". None keeps them only in files of
+            one column, and in the parts that a job has written.
         fill_short_rows: True pads a row that has too few fields with empty ones. Otherwise it is a bad
             record. A row of several lines is never padded, since a stray quote may have caused it.
         columns: Only these columns are read, in this order. None reads all.
@@ -93,13 +96,14 @@ class Csv:
         inferred: The types of these columns come from a sample. `read_csv` sets it.
         dates, separators: `read_csv` sets these too: the columns of dates, in which words such as "NA" are
             None, and `(decimal, thousands)` of each column whose sample has shown them.
+        doubts_header: It is set if `header` is not given.
         keep_apostrophes: True keeps the apostrophes that ringreduce has written before formulas, in parts
             named like `part-00000.escaped`. Those of other files always stay.
     """
 
     delimiter: str = ","
     quotechar: str | None = '"'
-    header: bool | tuple[str, ...] = True
+    header: bool | tuple[str, ...] | None = None
     encoding: str = "utf-8"
     errors: str = "strict"
     multiline: bool = True
@@ -107,11 +111,11 @@ class Csv:
     skip_lines: int = 0
     footer_lines: int = 0
     escapechar: str | None = None
-    skipinitialspace: bool = False
+    skipinitialspace: bool | None = None
     decimal: str = "."
     thousands: str = ""
     number_repeated: bool = False
-    empty_rows: bool = False
+    empty_rows: bool | None = False
     fill_short_rows: bool = False
     columns: Sequence[str] | None = None
     types: Mapping[str, type] | None = field(default=None, hash=False)
@@ -122,6 +126,7 @@ class Csv:
     separators: Mapping[str, tuple[str, str]] | None = field(default=None, hash=False, kw_only=True)
     escape_only_in_quotes: bool = field(default=False, kw_only=True)
     keep_apostrophes: bool = field(default=False, kw_only=True)
+    doubts_header: bool = field(default=False, compare=False, repr=False, kw_only=True)
 
     gives_pairs: ClassVar[bool] = False
     batch_kinds: ClassVar[tuple[str, ...]] = ("records", "text")
@@ -144,6 +149,9 @@ class Csv:
             value = getattr(self, name)
             if not isinstance(value, int) or isinstance(value, bool) or value < 0:
                 raise JobDefinitionError(f"Csv: {name}={value!r} is not a number of lines")
+        if self.header is None:
+            object.__setattr__(self, "header", True)
+            object.__setattr__(self, "doubts_header", True)
         if isinstance(self.header, list):
             object.__setattr__(self, "header", tuple(self.header))
         if isinstance(self.header, tuple) and len(set(self.header)) < len(self.header):
@@ -211,12 +219,15 @@ def row_batches(
     """Yield a split's rows; see `Csv.batches`."""
     # A field may be as long as a record; the module has one limit for everybody.
     csv.field_size_limit(max(csv.field_size_limit(), settings.max_record_bytes))
+    if _is_part(split):  # it comes back as it was written
+        settings = _unless_given(settings, skipinitialspace=False, empty_rows=True)
     if split.start:
         # A block from the midst of a file on a ring of peers may have the file's beginning on another one, so
         # it is looked at only if it can matter.  A line for the delimiter cannot: see alignment_bytes.
         header = settings.header if isinstance(settings.header, tuple) else None
         beginning = Beginning(0, 0, settings.delimiter, header, header=list(header) if header else None)
-        if settings.header is True or settings.skip_lines or is_remote(split.path):
+        is_open = settings.header is True or settings.skipinitialspace is None
+        if is_open or settings.skip_lines or is_remote(split.path):
             with closing(
                 settings.lines().line_batches(Split(split.path, split.name), HEADER_BYTES)
             ) as batches:
@@ -232,8 +243,10 @@ def row_batches(
             decoded, skipped = chain(held, decoded), beginning.lines
             if beginning.empty_rows:
                 task.counters[EMPTY_ROWS] += beginning.empty_rows
-            if beginning.is_spaced:
-                task.counters[SPACED] += 1
+        if beginning.is_spaced:
+            settings = _unless_given(settings, skipinitialspace=True)
+        if len(beginning.columns or ()) == 1:
+            settings = _unless_given(settings, empty_rows=True)
         if is_escaped_part(split.name) and not settings.keep_apostrophes:
             named = with_unescaped_names(beginning) if settings.header is True else beginning
             parser: Parser = UnescapingParser(parser_of(settings, named))
@@ -248,6 +261,19 @@ def row_batches(
         if settings.footer_lines:
             chunks = _without_footer(chunks, settings.footer_lines)
         yield from _rows_across_lines(parser, chunks, ends, split.name, skipped, settings.max_record_bytes)
+
+
+def _is_part(split: Split) -> bool:
+    return "part-" in split.name and is_part(split.name.rpartition("/")[2])
+
+
+def _unless_given(settings: Csv, **options: bool) -> Csv:
+    """Settle the options that are None. `replace` would check all columns again, for each file."""
+    settled = copy(settings)
+    for name, value in options.items():
+        if getattr(settings, name) is None:
+            object.__setattr__(settled, name, value)
+    return settled
 
 
 def _rows_across_lines(
@@ -311,7 +337,8 @@ def _read_beginning(
                 continue
         enough = 2 * size
         try:
-            found = beginning_of(settings, lines, decoded is None or size > settings.max_record_bytes)
+            at_end = decoded is None or size > settings.max_record_bytes
+            found = beginning_of(settings, lines, at_end, is_part=_is_part(split))
         except HeaderError as error:
             problem = bad.get(error.line) or f"{shown(split.name)}, line {error.line + 1:,}: {error}"
             raise InputError(str(problem)) from None

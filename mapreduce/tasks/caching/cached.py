@@ -23,8 +23,7 @@ See `mapreduce.engines.kept.versions.imported_objects`.
 
 @dataclass(frozen=True, slots=True)
 class Cached:
-    """The cache of one function. The program gives `name`, `ignore_edits`, `method`, `has_redo`,
-    `pays_again` and `row_changes`.
+    """The cache of one function. The program gives `name`, `ignore_edits`, `method` and `has_redo`.
 
     The client fills in the rest for each job.
 
@@ -33,9 +32,10 @@ class Cached:
         ignore_edits: The results of all other versions count too, or those that an `EDIT_TEXT` names.
         location: It is what `Caches.opened` has given.
         accepted: The versions whose results count, the best first, beginning with `version`.
-        pays_again: It is the option `pay_again`.
+        pays_again: It is the program's `pay_again`.
+        earlier_rows: So many results are of an earlier release, and the user has not agreed to pay for them.
         row_changes: Each says how a reader's rows differ from those of 0.14, and which option keeps them.
-        refusal: If it is not "", a row without a result fails the job with this text, and is not computed.
+            If there are any, a row without a result fails the job; see `mapreduce.engines.kept.changed_rows`.
         accepts_edits: `ignore_edits` holds for this version, so the results of `other_method` count too.
         began_ns: All stored entries are older. Those of this run are not, whatever a clock says.
         redone_ns: It is `began_ns` of the last run with `redo` that has stored a result. A keep of older
@@ -67,13 +67,13 @@ class Cached:
     warning: str = ""
     pays_again: bool = False
     row_changes: tuple[tuple[str, str], ...] = ()
-    refusal: str = ""
+    earlier_rows: int = 0
 
     # A keep looks at the function itself.
     __not_fingerprinted__: ClassVar[tuple[str, ...]] = (
         *("version", "ingredients", "location", "accepted"),
         *("accepts_edits", "began_ns", "notes", "columns", "settings", "stored_notes", "warning"),
-        *("pays_again", "row_changes", "refusal"),
+        *("pays_again", "row_changes", "earlier_rows"),
     )
 
     @property

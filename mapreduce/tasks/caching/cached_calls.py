@@ -202,8 +202,8 @@ class CachedCalls:
         if self._difference is not None and (difference := self._difference()):
             self._refuse(f"is not called, since cache {self._name!r} would get wrong results: {difference}")
         self._difference = None
-        if self._cached.refusal and not all(miss.replaced for miss in misses.values()):
-            self._refuse(self._cached.refusal)
+        if self._cached.earlier_rows:
+            self._refuse_changed_rows({key: miss.row for key, miss in misses.items() if not miss.replaced})
         _or_fail_job(self._store.reserve, in_flight)
         if self._cached.warning and not self._shared.has_called:
             warn_at_once(self._cached.warning)
@@ -211,6 +211,25 @@ class CachedCalls:
         for key, miss in misses.items():
             self._shared.notes += self._shared.columns.add(miss.row)
             self._reads.rows[key] = miss.row
+
+    def _refuse_changed_rows(self, rows: dict[bytes, Any]) -> None:
+        """Fail if these rows may lack results only because an earlier release gave them in another form."""
+        from mapreduce.tasks.caching import earlier_values
+
+        if rows and self._cached.row_changes:
+            whats, keeps = map(dict.fromkeys, zip(*self._cached.row_changes, strict=True))
+            cause, remedy = "; ".join(whats), f"give their reader {', '.join(keeps)}"
+        else:
+            earlier = {self._key_of(earlier_values.as_earlier(row)) for row in rows.values()} - rows.keys()
+            if not any(_or_fail_job(self._store.entries, (key,)) for key in earlier):
+                return
+            cause, remedy = earlier_values.WHAT, earlier_values.REMEDY
+        self._refuse(
+            f"is not called: cache {self._name!r} has {counted(self._cached.earlier_rows, 'result')} of an "
+            f"earlier release, but none for a row, which this release may give in another form: {cause}. "
+            f"To keep the rows as they were, {remedy}. To pay for the missing rows, pass pay_again=True "
+            "beside cache="
+        )
 
     def store(
         self, misses: dict[bytes, Miss], results: Iterator[Any], skipped: list[str]
@@ -350,7 +369,7 @@ class CachedCalls:
         entries = _or_fail_job(self._store.entries, keys)
         if not self._shared.has_looked_up:
             self._shared.has_looked_up = True
-            if not entries and not self._cached.refusal:
+            if not entries and not self._cached.row_changes:
                 self._warn_of_columns(row)
         if self._cached.refused_tags:
             entries = [one for one in entries if not has_tag(one.result, self._cached.refused_tags)]

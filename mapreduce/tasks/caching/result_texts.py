@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import io
 import pickle
+from contextlib import suppress
+from datetime import date, datetime, time
 from reprlib import Repr
 from typing import Any
 
@@ -14,6 +16,8 @@ __all__ = ["text_of"]
 
 MAX_CHARS = 400
 _PICKLE_START = pickle.PROTO + bytes([5])
+_TIMES: dict[str, Any] = {"date": date, "datetime": datetime, "time": time}
+_NUMBERS = {"i": "int", "u": "uint", "f": "float", "c": "complex"}
 
 
 def text_of(pickled: bytes) -> str:
@@ -67,7 +71,27 @@ class _Brief(Repr):
         # It shows so many items and levels of containers.
         self.maxlist = self.maxtuple = self.maxdict = self.maxset = self.maxlevel = 10
 
+    def _of_packed(self, name: str, parts: list[Any], level: int) -> str:
+        """Show the dates and arrays that pickles hold as bytes; "" for other objects."""
+        if name in _TIMES and parts and type(parts[0]) is bytes:
+            zone = "".join(f", {self.repr1(one, level)}" for one in parts[1:])
+            return f"{name}('{_TIMES[name](parts[0])}'{zone})"
+        if name == "_frombuffer":
+            _, dtype, shape, *_ = parts
+        elif name == "_reconstruct":
+            *_, (_, shape, dtype, _, _) = parts
+        else:
+            return ""
+        code = dtype.parts[0]
+        kind = f"{_NUMBERS[code[0]]}{8 * int(code[1:])}" if code[:1] in _NUMBERS else code
+        return f"array(shape={self.repr1(shape, 1)}, dtype={self.repr1(kind, 1)})"
+
     def repr1(self, x: Any, level: int) -> str:
         if isinstance(x, _StandIn):
+            with suppress(
+                TypeError, ValueError, AttributeError
+            ):  # a class of the user's may have such a name
+                if text := self._of_packed(type(x).__name__, x.parts, level):
+                    return text
             return f"{type(x).__name__}({super().repr1(x.parts, level)[1:-1]})"
         return x.__name__ if isinstance(x, type) else super().repr1(x, level)

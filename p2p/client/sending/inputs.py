@@ -378,7 +378,7 @@ def _expand_ring(
         pattern = _pattern(name)
         rows = [row for row in listing(name[: magic.start()]) if _is_read(row.name, pattern, hidden, remarks)]
         if not rows:
-            raise InputError(f"{shown(given)}: no file of the ring matches the pattern")
+            raise InputError(f"{shown(given)}: no file of the ring matches the pattern{remarks.hint}")
         rows = [row for row in rows if hidden is True or not is_unasked_metadata(row.name, name)]
         return client.listed(rows)
     if not name.endswith("/"):

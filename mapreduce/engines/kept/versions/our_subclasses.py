@@ -9,6 +9,7 @@ Shell: looks at the modules of this process.
 
 from __future__ import annotations
 
+import copyreg
 from copy import copy
 from dataclasses import MISSING, Field, fields
 from typing import Any, Final
@@ -16,6 +17,7 @@ from typing import Any, Final
 from mapreduce.job import Step
 from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.planned import PlannedStep
+from mapreduce.records.readers import Text
 from mapreduce.tasks.caching.stored_names import STEP_FIELDS
 
 __all__ = ["counted_fields", "counted_metadata", "counted_pickle", "counted_values", "is_reader"]
@@ -51,7 +53,7 @@ _READER_FIELDS: Final = {
     ),
     "Text": (*_DECODING, "delimiter"),
 }
-_STORED_DEFAULTS: Final = {("Csv", "skipinitialspace"): False}  # it stands for None
+_STORED_DEFAULTS: Final = {("Csv", "header"): True, ("Csv", "skipinitialspace"): False}  # None is meant
 
 
 def value_stored_by_name() -> None:
@@ -107,7 +109,7 @@ def counted_values(value: Any) -> dict[Field[Any], Any]:
     for one, given in values.items():
         if given is None and (_base(kind), one.name) in _STORED_DEFAULTS:
             values[one] = one.default
-    later = {one: getattr(value, one.name) for one in _later_fields(kind)}
+    later = {one: getattr(value, one.name) for one in _later_fields(kind) if one.compare}
     return values | {one: (one.name, given) for one, given in later.items() if not _is_default(one, given)}
 
 
@@ -115,9 +117,14 @@ def counted_pickle(value: Any) -> tuple[object, ...] | None:
     """Return what counts as the pickle of such an object; None for others, and if its class says how."""
     kind = type(value)
     own = [vars(one) for one in kind.__mro__ if is_own(module_of(one))]
-    if not (own and _base(kind)) or any("__setstate__" in one or "__reduce_ex__" in one for one in own):
+    if not (own and _base(kind)) or any("__reduce_ex__" in one for one in own):
         return None
     values = counted_values(value)
+    if any("__setstate__" in one for one in own):  # as a dataclass with slots has
+        is_plain = kind.__getstate__ is Text.__getstate__ and kind.__reduce__ is object.__reduce__
+        if not (is_plain and any(map(is_reader, kind.__mro__))):
+            return None
+        return vars(copyreg)["__newobj__"], (kind,), list(values.values()), None, None
     changed = tuple(
         f"_{field.name}_"
         for field, one in values.items()

@@ -199,16 +199,15 @@ def _with_stage(parent: Node, stage: Stage, options: Mapping[str, Any]) -> Node:
     if call.shares:  # a backup would spend a share on rows that are paid for
         settings.setdefault("backups", False)
     if options.get("cache") is not None:
-        stage = _cached(parent, stage, options)
+        stage = _cached(stage, options)
     definitions = tuple(
         Definition(one, call.place) for one in (call.function, call.fallback) if one is not None
     )
     return Mapped(parents=(parent,), definitions=definitions, stage=stage, settings=settings)
 
 
-def _cached(parent: Node, stage: Stage, options: Mapping[str, Any]) -> Stage:
+def _cached(stage: Stage, options: Mapping[str, Any]) -> Stage:
     from mapreduce.interfaces.datasets.cached_stages import CachedStage
-    from mapreduce.interfaces.datasets.logical.row_changes import changes_before
     from mapreduce.tasks.caching.cached import EDIT_TEXT, Cached
 
     call = stage.call
@@ -236,7 +235,6 @@ def _cached(parent: Node, stage: Stage, options: Mapping[str, Any]) -> Stage:
             method=call.method,
             has_redo=redo is not None,
             pays_again=bool(options.get("pay_again")),
-            row_changes=changes_before(parent),
         ),
         redo=redo,
     )

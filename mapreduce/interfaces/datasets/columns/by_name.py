@@ -23,6 +23,7 @@ from mapreduce.interfaces.datasets.columns.comparing import (
     key_column,
 )
 from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
+from mapreduce.interfaces.datasets.columns.spellings import check_spellings
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Node, Read, in_order
 from mapreduce.interfaces.datasets.named_columns import Narrowed, optional_fields, warn_of_misspelt_fields
 from mapreduce.interfaces.datasets.verb_functions import ONLY_COLUMN
@@ -37,6 +38,8 @@ def with_folder_columns(node: Node, source: Node, names: Names) -> Node:
     if names:
         node.named_columns += ((source, names),)
     for read in origins_of(source):
+        if names and isinstance(read, Read) and read.has_optional_fields and read.find_columns:
+            check_spellings(read.find_columns(), names)
         if isinstance(read, Read) and (in_folders := set(names).intersection(read.folder_names)):
             own = columns_of(read)
             if own is None or in_folders - own.types.keys():

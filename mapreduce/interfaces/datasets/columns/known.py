@@ -10,7 +10,7 @@ Shell: sources may read files.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache
 from typing import TYPE_CHECKING, Any
 
@@ -48,10 +48,12 @@ class Columns:
     Attributes:
         types: It gives each column's type in words, such as "int" or "int | str".
         is_complete: No row has further columns. A sample of JSON may miss some.
+        layouts: In a sample of JSON, each holds the fields of some object.
     """
 
     types: Mapping[str, str]
     is_complete: bool = True
+    layouts: frozenset[frozenset[str]] = field(default=frozenset(), compare=False)
 
     def with_samples(self, samples: Mapping[str, FieldSample]) -> Columns:
         """Return the same columns, of which some have the samples of their fields."""

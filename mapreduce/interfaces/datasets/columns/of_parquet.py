@@ -38,13 +38,14 @@ from mapreduce.interfaces.datasets.sources.sample_positions import (
     needs_peers,
 )
 from mapreduce.interfaces.datasets.verb_functions import with_path
+from mapreduce.interfaces.sessions.session import current_session
 from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.inputs.names import is_remote, is_ring
-from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.records.inputs.remarks import Remarks, hidden_in
 from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.readers.batches import Batch, ListBatch
@@ -215,13 +216,16 @@ def _is_one_ring_file(session: Session, paths: Sequence[str]) -> bool:
     return False
 
 
-def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Sequence[Layout]) -> Parquet:
+def with_optional_columns(
+    reader: Parquet, paths: Sequence[str], on_peers: Sequence[Layout], used: Names | None = None
+) -> Parquet:
     """Return a reader that gives null for the columns that its file lacks, and another one has.
 
     It also gets its `sampled_schemas` and `known_types`, and the types of Delta partitions.
 
     Args:
         on_peers: It holds what `layouts_on_peers` has found. Its types count only for guessed columns.
+        used: The step reads only these columns; None if it may read any.
     """
     files = _files(paths)
     with suppress(InputError):  # the action reports it
@@ -245,7 +249,7 @@ def with_optional_columns(reader: Parquet, paths: Sequence[str], on_peers: Seque
     counts = Counter(name for names in layouts for name in dict.fromkeys(names))
     types = _types(schemas) | dict.fromkeys(_only_guessed(schemas), pa.float64())
     optional = [name for name in counts if counts[name] < len(layouts)]
-    _warn_of_spellings(optional, layouts, reader.columns)
+    _refuse_spellings(optional, layouts, reader.columns or used)
     wanted = {*(reader.columns or counts), *(column for column, _, _ in reader.where)}
     untyped = {field.name for schema in schemas for field in schema if field.type == pa.null()}
     typed_elsewhere = [name for name in untyped if types[name] != pa.null()]
@@ -290,19 +294,19 @@ def _advise_trusting_folders(reader: Parquet, footers: Footers, file_count: int)
         )
 
 
-def _warn_of_spellings(
+def _refuse_spellings(
     optional: Sequence[str], layouts: Sequence[Names], columns: Sequence[str] | None
 ) -> None:
-    """Warn of a column that seems renamed: under either name, it is null in some files that have it."""
+    """Refuse a column that seems renamed: under either name, it is null in some files that have it."""
     first_spellings: dict[str, str] = {}
     for name in optional:
         first = first_spellings.setdefault(plain_name(name), name)
         if first == name or any(first in names and name in names for names in layouts):
             continue
-        if not columns or (first in columns) != (name in columns):
-            warn(
-                f"some Parquet files have the column {first!r}, and others {name!r}, so each is null in the "
-                "other files; merge them in a map, and name both or neither in columns="
+        if columns is None or (first in columns) != (name in columns):
+            raise InputError(
+                f"some Parquet files have the column {first!r}, and others {name!r}, so each would be null "
+                "in the other files; name both in columns= and merge them in a map, or name neither"
             )
 
 
@@ -317,7 +321,7 @@ def _files(paths: Sequence[str]) -> list[InputSource]:
 
 def _live_files(readable: Sequence[str]) -> list[InputSource]:
     try:
-        files = expand(readable)
+        files = expand(readable, hidden=hidden_in(current_session().options))
         return live_files(files, readable, Remarks(), warn=lambda _: None) if len(files) > 1 else files
     except (InputError, OSError):  # the action reports it
         return []

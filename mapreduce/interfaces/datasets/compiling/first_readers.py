@@ -17,6 +17,7 @@ from typing import Any
 
 from mapreduce.interfaces.datasets.chains import Stage
 from mapreduce.interfaces.datasets.logical.nodes import Read
+from mapreduce.interfaces.datasets.rules.unused_columns import first_columns_read
 from mapreduce.interfaces.datasets.verb_functions import counted_table
 from mapreduce.planned import PlannedStep
 from mapreduce.records import readers
@@ -64,7 +65,8 @@ def _with_all_columns(reader: Any, step: PlannedStep, read: Read) -> Any:
         from mapreduce.interfaces.datasets.columns.of_parquet import with_optional_columns
 
         reader = replace(reader, opens_cut_files=_may_write_empty_tables(step))
-        return with_optional_columns(reader, read.inputs.paths, read.layouts_on_peers or ())
+        used = first_columns_read(step)
+        return with_optional_columns(reader, read.inputs.paths, read.layouts_on_peers or (), used)
     if type(reader) is readers.Csv:
         from mapreduce.interfaces.datasets.sources.sampling import with_all_columns
 

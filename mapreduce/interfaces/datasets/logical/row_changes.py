@@ -2,7 +2,7 @@
 
 A cache finds a result by the content of its row, so it misses a row that is read differently. A reader that
 does so says it in `Read.row_changes`, together with the option that keeps the earlier rows. A cache of an
-earlier release behind such a reader then refuses to compute a missing row (`Cached.refusal`). One that has
+earlier release behind such a reader then refuses to compute a missing row (`changed_rows`). One that has
 all its rows goes on, so a change that does not reach the function costs nothing.
 
 Rows may also come by way of the script, or of a file that it has written. So the inputs of this process's
@@ -15,39 +15,30 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass
+from functools import cache, partial
+from weakref import ref
 
-from mapreduce.errors import InputError
+from mapreduce.engines.kept.changed_rows import RowChange, finders
+from mapreduce.errors import JobError
 from mapreduce.interfaces.datasets.logical.nodes import Mapped, Node, Read, in_order, used_columns
 
-__all__ = ["RowChange", "changes_before", "remember_inputs"]
+__all__ = ["RowChange", "remember_inputs"]
 
 MAX_REMEMBERED = 64
-
-
-@dataclass(frozen=True, slots=True)
-class RowChange:
-    """One way in which an input's rows differ from those of 0.14.
-
-    Attributes:
-        what: It says what happens now, such as "empty rows are skipped".
-        keep: This option of the reader gives the earlier rows.
-        columns: Only these differ; None if any may.
-        only_drops: Some rows are gone, and the others are the same.
-    """
-
-    what: str
-    keep: str
-    columns: tuple[str, ...] | None = None
-    only_drops: bool = False
 
 
 _earlier: dict[tuple[str, ...], tuple[Callable[[], Iterable[RowChange]], ...]] = {}
 
 
 def remember_inputs(ends: Iterable[Node]) -> None:
-    """Note the inputs of an action. The latest way to read some paths counts."""
-    for read in in_order(ends):
+    """Note the inputs of an action, also for its caches. The latest way to read some paths counts."""
+    nodes = in_order(ends)
+    parents: dict[str, list[ref[Node]]] = {}  # weak, since items may be large
+    for node in nodes:
+        if isinstance(node, Mapped) and node.stage.cached:
+            parents.setdefault(node.stage.cached.name, []).extend(map(ref, node.parents))
+    finders.update({name: cache(partial(_changes_before, own)) for name, own in parents.items()})
+    for read in nodes:
         if isinstance(read, Read) and read.inputs.paths:
             _earlier.pop(read.inputs.paths, None)
             if read.row_changes:
@@ -56,10 +47,11 @@ def remember_inputs(ends: Iterable[Node]) -> None:
         _earlier.pop(paths, None)
 
 
-def changes_before(node: Node) -> tuple[tuple[str, str], ...]:
-    """Return `what` and `keep` of each change that may show in a node's rows."""
-    nodes = in_order([node])
-    used = used_columns(nodes, [node])
+def _changes_before(parents: Iterable[ref[Node]]) -> list[RowChange]:
+    """Return the changes that may show in the rows of some nodes."""
+    ends = [node for parent in parents if (node := parent()) is not None]
+    nodes = in_order(ends)
+    used = used_columns(nodes, ends)
     combined: set[Node] = set()  # a later row may depend on several of theirs
     for one in reversed(nodes):
         for parent in one.parents:
@@ -73,10 +65,10 @@ def changes_before(node: Node) -> tuple[tuple[str, str], ...]:
         if _shows(change, used[read], is_combined=read in combined)
     ]
     own_paths = {read.inputs.paths for read in reads}
-    for paths, finders in list(_earlier.items()):
+    for paths, own in list(_earlier.items()):
         if paths not in own_paths:
-            changes += [change for change in _found(finders) if not change.only_drops]
-    return tuple(dict.fromkeys((change.what, change.keep) for change in changes))
+            changes += [change for change in _found(own) if not change.only_drops]
+    return changes
 
 
 def _shows(change: RowChange, used: tuple[str, ...] | None, *, is_combined: bool) -> bool:
@@ -85,7 +77,7 @@ def _shows(change: RowChange, used: tuple[str, ...] | None, *, is_combined: bool
     return used is None or change.columns is None or not set(change.columns).isdisjoint(used)
 
 
-def _found(finders: Iterable[Callable[[], Iterable[RowChange]]]) -> Iterator[RowChange]:
-    for find in finders:
-        with suppress(InputError):  # the action reports it
+def _found(row_changes: Iterable[Callable[[], Iterable[RowChange]]]) -> Iterator[RowChange]:
+    for find in row_changes:
+        with suppress(JobError):  # the action reports it
             yield from find()

@@ -34,7 +34,7 @@ from mapreduce.interfaces.datasets.rules.step_graph import (
 )
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply"]
+__all__ = ["apply", "first_columns_read"]
 
 # No table has this column, so a join that is asked for it keeps the names of all others.
 _ALL_NAMES = "#ringreduce.names"
@@ -47,7 +47,7 @@ def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     for name in reversed(joins_of(job)):
         step = job.steps[name]
         later = [step.then] if step.then else [changed.get(one, job.steps[one]) for one in readers[name]]
-        read = list(map(_columns_read, later))
+        read = list(map(first_columns_read, later))
         if read and None not in read:
             join: Any = step.operation
             used = tuple(dict.fromkeys(column for columns in read for column in columns or ()))
@@ -63,7 +63,8 @@ def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     return with_steps(job, {name: step for name, step in changed.items() if name in free})
 
 
-def _columns_read(step: PlannedStep) -> tuple[str, ...] | None:
+def first_columns_read(step: PlannedStep) -> tuple[str, ...] | None:
+    """Return the columns that a step reads of its rows; None if it may read any."""
     if stages := stages_of(step):
         return stages[0].only_reads
     join: Any = step.operation

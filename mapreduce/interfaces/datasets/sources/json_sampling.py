@@ -13,7 +13,7 @@ has further lines, and a name of lines      lines
 has further lines, and arrays of values     lines
 has one array of values, a name of lines    lines
 has one array, and another name             a document
-has arrays of objects otherwise             documents, with a warning: pages of an API look like conversations
+has arrays of objects otherwise             either, so it is refused: pages of an API look like conversations
 ==========================================  ==================================================================
 
 Shell: reads files.
@@ -26,6 +26,7 @@ import os
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from enum import Enum, auto
 from itertools import filterfalse
 from operator import itemgetter
@@ -55,7 +56,6 @@ from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Json, JsonLines
 from mapreduce.records.readers.documents import has_bad_first_line
 from mapreduce.records.readers.field_samples import FieldSample
-from mapreduce.system.warning_lines import warn
 
 __all__ = ["JsonSample", "fields_of_dates", "has_lines", "is_output_on_ring", "sampled_json"]
 
@@ -91,10 +91,10 @@ def has_lines(session: Session, files: Sequence[InputSource], reader: JsonLines)
         )
     if _Layout.LINES in examples:
         return True
-    if _Layout.UNCLEAR in examples:
-        warn(
-            f"read_json: each object in the arrays of {examples[_Layout.UNCLEAR]} becomes a row; "
-            "pass lines=True if each line is one row, else lines=False"
+    if _Layout.UNCLEAR in examples and _Layout.DOCUMENTS not in examples:
+        raise InputError(
+            f"each line of {examples[_Layout.UNCLEAR]} is an array of objects; pass lines=True if each line "
+            "is one row, or lines=False if each object is"
         )
     return examples.keys() <= {_Layout.EITHER}
 
@@ -207,7 +207,10 @@ class _Objects:
             sample.is_whole = is_whole
             sample.has_nulls = self._text_counts[name] < self._count
         firsts = list(self._examples.values())
-        return JsonSample(columns_of_rows(firsts, is_complete=is_complete) if firsts else None, self._fields)
+        columns = replace(
+            columns_of_rows(firsts, is_complete=is_complete), layouts=frozenset(map(frozenset, firsts))
+        )
+        return JsonSample(columns if firsts else None, self._fields)
 
 
 def sampled_json(

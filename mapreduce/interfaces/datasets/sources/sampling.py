@@ -65,6 +65,7 @@ __all__ = [
     "folder_examples",
     "readable_files",
     "settled_csv",
+    "untyped",
     "with_all_columns",
 ]
 
@@ -89,7 +90,6 @@ class SettledCsv:
         fields: It has the sample of each column whose type is inferred.
         folders: It has an example value for each column that folders name and no header has.
         guessed: These columns are floats only because they have no values.
-        spaced: This name or text begins with a space, in a file that has one after each delimiter.
         row_changes: In these ways the rules of columns give other rows than 0.14 did.
     """
 
@@ -97,7 +97,6 @@ class SettledCsv:
     fields: Mapping[str, FieldSample] = field(default_factory=dict)
     folders: Mapping[str, str] = field(default_factory=dict)
     guessed: tuple[str, ...] = ()
-    spaced: str = ""
     row_changes: Sequence[RowChange] = ()
 
 
@@ -129,7 +128,7 @@ def settled_csv(
             raise
         problem = error
     else:
-        return furthest.settled(finds_separators=finds_separators)
+        return furthest.settled(finds_delimiter=finds_delimiter, finds_separators=finds_separators)
     fitting = []
     for delimiter in [one for one in _FOUND_DELIMITERS if finds_delimiter and one != reader.delimiter]:
         guess = _TableSample(replace(reader, delimiter=delimiter), is_guess=True)
@@ -144,7 +143,7 @@ def settled_csv(
                 problem = InputError(f"{error}; the files before it have delimiter={delimiter!r}")
     if len(fitting) != 1:
         raise problem
-    return fitting[0].settled(finds_separators=finds_separators)
+    return fitting[0].settled(finds_delimiter=True, finds_separators=finds_separators)
 
 
 def _folders_name_any(session: Session, paths: Sequence[str], columns: Sequence[str]) -> bool:
@@ -207,12 +206,10 @@ class _TableSample:
         self._is_whole = True  # also of further files, and of those on peers
         self._is_ours = True
         self._has_long_rows = False
-        self._spaced_name = ""
-        self._spaced_fields: dict[str, str] = {}  # an example for each column
         self.files_read = 0
 
     def read_files(self, session: Session, files: Sequence[InputSource]) -> None:
-        reader = replace(_untyped(self._reader), **_decoding(session))
+        reader = replace(untyped(self._reader), **_decoding(session))
         skips_rows = _skips_bad_rows(session)
         first = beginnings(files)
         max_rows = ROWS_IF_SKIPPING // max(1, len(first)) if skips_rows else sys.maxsize
@@ -296,7 +293,7 @@ class _TableSample:
 
     def read_on_peers(self, session: Session, paths: tuple[str, ...]) -> None:
         self._has_all_rows = False
-        reader = _untyped(self._reader)
+        reader = untyped(self._reader)
         for file_name, rows in first_rows_on_peers(session, paths, reader, may_skip=not self._is_guess):
             self._add_rows(self._columns_of(file_name, tuple(rows[0])), rows)
             self._is_whole = self._is_whole and len(rows) < ROWS_PER_FILE_ON_PEERS
@@ -307,17 +304,12 @@ class _TableSample:
         by_column = list(zip(*map(dict.values, rows), strict=True))
         for column, texts in zip(columns, by_column, strict=True):
             column.add(texts)
-        examples = list(map(_first_if_all_spaced, by_column[1:]))
-        if None not in examples:
-            named = zip(columns[1:], examples, strict=True)
-            self._spaced_fields |= {column.name: example for column, example in named if example}
 
     def _columns_of(self, file_name: str, header: Sequence[str]) -> list[ColumnSample]:
         if self._is_guess and len(header) == 1:
             raise InputError(f"{shown(file_name)}: {self._reader.delimiter!r} separates nothing")
         self._folder_columns |= folder_examples([file_name])
         self._is_ours = self._is_ours and is_part(os.path.basename(file_name))
-        self._spaced_name = self._spaced_name or _first_if_all_spaced(header[1:]) or ""
         names = self._spellings.of_header(header)
         if names and self._columns and self._columns.keys().isdisjoint(names):
             raise InputError(
@@ -336,7 +328,7 @@ class _TableSample:
             self._spellings.add(name)
         return [self._columns[name] for name in names]
 
-    def settled(self, *, finds_separators: bool) -> SettledCsv:
+    def settled(self, *, finds_delimiter: bool, finds_separators: bool) -> SettledCsv:
         reader = self._reader
         declared = dict(reader.types or {})
         selected = set(reader.columns or ())
@@ -355,6 +347,8 @@ class _TableSample:
                 # As in pandas: a day without any tip can still be summed.
                 types[name] = float if column.is_blank and self._has_all_rows else readings.kind_of(column)
                 inferred[name] = column
+        if finds_delimiter and not self._is_ours:
+            self._check_delimiter(inferred.values())
         self._warn_of_doubts(list(inferred.values()))
         in_headers = {*header, *names}
         folders = {name: text for name, text in self._folder_columns.items() if name not in in_headers}
@@ -368,15 +362,10 @@ class _TableSample:
         reader = replace(reader, types=types | declared or None, inferred=tuple(inferred), all_columns=header)
         samples = {name: column.fields for name, column in inferred.items()}
         guessed = tuple(name for name, column in inferred.items() if column.is_blank and self._has_all_rows)
-        # Other types ignore the spaces.
-        texts = [own for name, own in zip(names, self._columns, strict=True) if types.get(name) is str]
-        spaced = next(filter(None, map(self._spaced_fields.get, texts)), self._spaced_name)
-        return SettledCsv(
-            readings.applied_to(reader), samples, folders, guessed, spaced, readings.row_changes()
-        )
+        return SettledCsv(readings.applied_to(reader), samples, folders, guessed, readings.row_changes())
 
     def _warn_of_doubts(self, columns: Sequence[ColumnSample]) -> None:
-        doubts = list(filter(None, map(self._doubt, columns)))
+        doubts = list(filter(None, map(ColumnSample.doubt, columns)))
         for doubt in doubts[:MAX_WARNINGS]:
             warn(f"read_csv: {doubt}")
         if others := doubts[MAX_WARNINGS:]:
@@ -384,14 +373,15 @@ class _TableSample:
                 f"read_csv: the types of {len(others):,} more columns are in doubt; print the dataset for all"
             )
 
-    def _doubt(self, column: ColumnSample) -> str | None:
-        if delimiter := column.missed_delimiter(is_only_column=len(self._columns) == 1):
-            return (
-                f"every sampled field of column {column.name!r} holds {delimiter!r}; if that "
-                f"separates columns, pass delimiter={delimiter!r}, and skip_lines= for a title; "
-                f"if it is text, pass types={{{column.name!r}: str}}"
-            )
-        return column.doubt()
+    def _check_delimiter(self, columns: Iterable[ColumnSample]) -> None:
+        """Refuse a column that another delimiter seems to divide."""
+        for column in columns:
+            if delimiter := column.missed_delimiter(is_only_column=len(self._columns) == 1):
+                raise InputError(
+                    f"read_csv: every sampled field of column {column.name!r} holds {delimiter!r}; if that "
+                    f"separates columns, pass delimiter={delimiter!r}, and skip_lines= for a title; if it is "
+                    f"text, pass delimiter={self._reader.delimiter!r}"
+                )
 
 
 def first_rows_on_peers(
@@ -427,13 +417,6 @@ def _good_and_bad(batch: Batch) -> tuple[list[dict[str, str]], list[InputError]]
     return [row for row in each if not isinstance(row, InputError)], bad
 
 
-def _first_if_all_spaced(texts: Iterable[str]) -> str | None:
-    """Return the first text that is not empty, or else "", if all such begin with a space."""
-    filled = filter(None, texts)
-    first = next(filled, "")
-    return first if first[:1] in " " and all(text[0] == " " for text in filled) else None
-
-
 def with_all_columns(reader: Csv, paths: Sequence[str]) -> Csv:
     """Let local files lack the columns that a reader asks for, if another one has them."""
     missing = set(reader.columns or reader.types or ())
@@ -447,7 +430,7 @@ def with_all_columns(reader: Csv, paths: Sequence[str]) -> Csv:
         for file in files:
             missing -= folder_columns(file.name).keys()
             header: Sequence[str] = ()
-            with ignoring_damage(), _batches(_untyped(reader), file) as batches:
+            with ignoring_damage(), _batches(untyped(reader), file) as batches:
                 header = getattr(next(batches, None), "columns", ())
             in_header = set(map(plain_name, header))
             if found := {name for name in missing if plain_name(name) in in_header}:
@@ -472,7 +455,7 @@ def _decoding(session: Session) -> dict[str, Any]:
     return {name: session.options[name] for name in ("encoding", "errors") if session.options.get(name)}
 
 
-def _untyped(reader: Csv) -> Csv:
+def untyped(reader: Csv) -> Csv:
     """Return a reader of all fields as they stand in the file."""
     return replace(
         reader,

@@ -54,14 +54,15 @@ def files_node(inputs: Any, reader: Any, split_bytes: int | None, whole_files: b
         reader=reader or Text(),
         has_csv_rows=hasattr(reader, "header"),
         find_columns=find_columns,
-        row_changes=(partial(_changes_by_names, reader, paths),) if reader else (),
+        row_changes=(partial(_row_changes, reader, paths),) if reader else (),
     )
 
 
-def _changes_by_names(reader: Any, paths: tuple[str, ...]) -> Iterable[RowChange]:
+def _row_changes(reader: Any, paths: tuple[str, ...]) -> Iterable[RowChange]:
     from mapreduce.interfaces.datasets.sources.named_changes import changes_by_names  # only caches ask
+    from mapreduce.interfaces.datasets.sources.saved_changes import changes_by_content
 
-    return changes_by_names(reader, paths)
+    return [*changes_by_names(reader, paths), *changes_by_content(reader, paths)]
 
 
 def format_ending(path: str) -> str:

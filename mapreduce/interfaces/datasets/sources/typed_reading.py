@@ -19,6 +19,7 @@ from mapreduce.interfaces.datasets.chains import Stage
 from mapreduce.interfaces.datasets.columns.guessed import with_guesses
 from mapreduce.interfaces.datasets.columns.in_folders import FolderColumns
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns, columns_of
+from mapreduce.interfaces.datasets.columns.spellings import check_spellings
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Read
 from mapreduce.interfaces.datasets.logical.row_changes import RowChange
@@ -44,14 +45,13 @@ from mapreduce.records.readers.folders import agreed_types, folder_type
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.api.dataset import Paths
-from mapreduce.records.values.columns import short_repr
-from mapreduce.system.warning_lines import warn
 
 __all__ = ["read_csv", "read_json", "read_parquet"]
 
 _SAMPLED_FIELDS = (
     "all_columns",
     "dates",
+    "doubts_header",
     "inferred",
     "opens_cut_files",
     "optional_columns",
@@ -89,7 +89,7 @@ def read_csv(
         types: Give `{column: type}` for columns whose type you want to choose. Besides the four types above,
             you can choose date, datetime and Decimal.
         options: You can give the options of `Csv`, such as `delimiter`, `encoding`, `skip_lines`, `decimal`
-            and `nulls`. `empty_rows` defaults to True, and `delimiter` to the files' comma, semicolon or tab.
+            and `nulls`. `empty_rows` defaults to None, and `delimiter` to the files' comma, semicolon or tab.
 
     Raises:
         InputError: the files are missing, or need other options.
@@ -103,18 +103,13 @@ def read_csv(
     finds_separators = options.keys().isdisjoint(("decimal", "thousands"))
     if all(format_ending(path) == ".tsv" for path in paths):
         options.setdefault("delimiter", "\t")
-    options.setdefault("empty_rows", True)
+    options.setdefault("empty_rows", None)
     reader = Csv(columns=columns, types=types, **options)
     reader = replace(reader, nulls=("", *reader.nulls))
     session = current_session()
     with _in_words_of_datasets(uses_read_csv=True):
         settled = settled_csv(
             session, paths, reader, finds_delimiter=finds_delimiter, finds_separators=finds_separators
-        )
-    if settled.spaced and "skipinitialspace" not in options:
-        warn(
-            f"read_csv: a space follows each delimiter, and stays part of the text, as in "
-            f"{short_repr(settled.spaced)}; to remove it, pass skipinitialspace=True; to keep it, False"
         )
     node = _typed(paths, settled.reader, split_bytes, whole_files)
     if typed := columns_of(node):
@@ -201,6 +196,9 @@ def read_json(
         )
     node.has_optional_fields = reader.columns is None
     node.find_columns = cache(lambda: _json_columns(reader, sample()))
+    named = [*(reader.columns or ()), *(reader.types or ())]
+    if named and (len(names) > 1 or on_peers or not lines):  # the job checks one file of lines by itself
+        check_spellings(sample().columns, named, named)
     if dates:
         node.row_changes += (lambda: _gaps_among(dates, sample()),)
     folders = folder_examples(names)
@@ -240,7 +238,7 @@ def _json_columns(reader: JsonLines, sample: JsonSample) -> Columns | None:
     types = undeclared | {name: kind.__name__ for name, kind in (reader.types or {}).items()}
     if reader.columns is not None:
         return Columns({name: types.get(name, UNKNOWN) for name in reader.columns})
-    return Columns(types, is_complete=seen is not None and seen.is_complete)
+    return replace(seen, types=types) if seen else Columns(types, is_complete=False)
 
 
 def _gaps_among(dates: Sequence[str], sample: JsonSample) -> list[RowChange]:

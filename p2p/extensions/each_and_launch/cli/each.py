@@ -24,6 +24,7 @@ from mapreduce.interfaces.cli.console import FAILED, Command, Seconds, interrupt
 from mapreduce.interfaces.cli.job_flags import options_from
 from mapreduce.interfaces.cli.run_command import run
 from mapreduce.needs import CPU, parse_amounts
+from mapreduce.records.inputs.local_files import own_output
 from mapreduce.records.inputs.names import is_on_peers, is_ring, is_url, shown
 from mapreduce.records.inputs.remarks import Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
@@ -103,19 +104,19 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
         raise UsageError("each takes files, not standard input; for a list of names, use xargs")
     if output is None and re.search(r"(?<!\$)\{out\}|EACH_OUT", command):
         raise UsageError("{out} needs a directory for the files: name one with -o")
+    remarks = Remarks()
+    if output is not None:
+        click.get_current_context().with_resource(own_output(output))
     if output is not None and not given["append"]:
-        inputs = without_leftovers(inputs, output, hidden=hidden_in(given))
+        inputs = without_leftovers(inputs, output, remarks, hidden=hidden_in(given))
+    here = [path for path in inputs if given["dry_run"] or not (is_ring(path) or is_on_peers(path))]
+    files = expand(here, hidden=hidden_in(given), remarks=remarks)
+    remarks.refuse_undecided(given["underscores"])
     if given["dry_run"]:
-        remarks = Remarks()
-        files = expand(inputs, hidden=hidden_in(given), remarks=remarks)
-        remarks.refuse_undecided(given["underscores"])
         for file in files:
             click.echo(os.fsencode(shown_command(command, variables_for(own_path(file.name), output or ""))))
         return 0
     peers = None if given["local"] else given["peer"] or ring_of_up(given)
-    files = expand(
-        [path for path in inputs if not (is_ring(path) or is_on_peers(path))], hidden=hidden_in(given)
-    )
     from mapreduce.packing.user_code.environment import variables_of
     from mapreduce.system.own_secrets import hiding
 

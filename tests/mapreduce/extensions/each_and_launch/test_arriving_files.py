@@ -20,6 +20,8 @@ from mapreduce.extensions.each_and_launch.destination import FileDestination, wi
 from mapreduce.extensions.each_and_launch.each import FilePlaces
 from mapreduce.extensions.each_and_launch.receiving import Receiver
 from mapreduce.interfaces.cli.console import interruptible
+from mapreduce.records.inputs.local_files import own_output
+from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.inputs.split_planning import InputSource, plan_splits
 from mapreduce.records.outputs.growing import STAGING
 
@@ -147,9 +149,10 @@ def test_a_repeated_run_does_not_take_its_own_results_for_inputs():
 def test_a_stopped_run_adds_nothing_to_the_inputs_around_its_output(inputs, hidden):
     run(command("first", "a"), output="in/out", stops=True)
     Path("in/a").touch()
-    assert without_leftovers(inputs, "in/out", hidden=hidden) == ["in/a"]
+    with own_output("in/out"):
+        assert without_leftovers(inputs, "in/out", Remarks(), hidden=hidden) == ["in/a"]
     run(command("second", "a"), output="in/out")
-    assert without_leftovers(inputs, "in/out", hidden=hidden) == inputs
+    assert without_leftovers(inputs, "in/out", Remarks(), hidden=hidden) == inputs
 
 
 def test_a_folder_whose_file_never_arrived_does_not_stay():

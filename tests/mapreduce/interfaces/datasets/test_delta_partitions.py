@@ -1,6 +1,6 @@
 """The partition columns of a Delta table have the types that its log declares."""
 
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any
 
@@ -34,6 +34,15 @@ def test_partition_values_come_back_as_written(values: list[Any], capfd: Any) ->
     assert repr([row["shop"] for row in rr.read_parquet("lake").sort("n").collect()]) == repr(values)
     assert rr.read_parquet("lake", where=[("shop", "==", values[0])]).count() == 1
     assert "warning" not in capfd.readouterr().err
+
+
+def test_a_partition_of_instants_has_its_zone_and_empty_text_is_none() -> None:
+    hours = [datetime(2026, 1, 2, 3, tzinfo=UTC), None]
+    write_lake(hours)
+    assert [row["shop"] for row in rr.read_parquet("lake").sort("n").collect()] == hours
+    assert rr.read_parquet("lake", where=[("shop", "==", hours[0])]).count() == 1
+    write_lake(["", "a"], "texts")
+    assert [row["shop"] for row in rr.read_parquet("texts").sort("n").collect()] == [None, "a"]
 
 
 def test_jobs_and_joins_get_the_declared_type() -> None:

@@ -8,9 +8,9 @@ from unittest.mock import patch
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.kept import accepted_edits
 from mapreduce.interfaces.datasets.logical import row_changes
 from mapreduce.interfaces.datasets.logical.row_changes import RowChange
+from mapreduce.tasks.caching import notes
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, paid
 
 PRICES = RowChange("prices are numbers", "types={'price': str}", ("price",))
@@ -28,7 +28,7 @@ def told(_in_own_directory, monkeypatch):
 @contextmanager
 def earlier_release():
     """Its caches lack one note."""
-    with patch.object(accepted_edits, "NEW_ROWS", "unknown"):
+    with patch.object(notes, "NEW_ROWS", "unknown"):
         yield
     calls()
 
@@ -108,3 +108,16 @@ def test_redo_still_replaces_a_stored_result():
     with earlier_release():
         run(table().map(lambda row: row["name"]))
     assert run(table(change=PRICES).map(lambda row: row["name"]), redo=lambda name: name == "a") == 1
+
+
+def test_a_time_that_has_lost_its_nanoseconds_in_the_cache_is_not_paid_again():
+    pandas = pytest.importorskip("pandas")
+    exact = pandas.Timestamp("2026-01-02 03:04:05.000000007")
+
+    def rows(time):
+        return rr.items([1]).map(lambda n: {"n": n, "at": [time]})
+
+    with earlier_release():
+        run(rows(exact.to_pydatetime(warn=False)))
+    assert "nanoseconds" in refused(rows(exact))
+    assert run(rows(exact + pandas.Timedelta(days=1))) == 1

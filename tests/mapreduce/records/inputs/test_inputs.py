@@ -137,7 +137,7 @@ def test_names_left_out_are_counted_but_for_those_that_hold_no_records(tmp_path:
         "d/.part-0.crc",
         "d/_temporary/0",
     )
-    assert remarks_on("d") == (["d/in/1"], {"hidden": 2})
+    assert remarks_on("d") == (["d/in/1"], {"hidden": 1, "underscore": 1})
     found, remarks = remarks_on("d", hidden=True)
     assert ({"d/_sent/1", "d/_sent/2", "d/in/.x"} <= set(found), remarks) == (True, {})
 

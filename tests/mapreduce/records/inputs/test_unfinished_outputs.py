@@ -2,7 +2,7 @@
 
 import pytest
 
-from mapreduce.records.inputs.remarks import Remarks
+from mapreduce.errors import InputError
 from mapreduce.records.inputs.split_planning import expand
 
 fsspec = pytest.importorskip("fsspec")
@@ -11,13 +11,17 @@ fsspec = pytest.importorskip("fsspec")
 @pytest.mark.parametrize("scheme", ["", "memory://"])
 @pytest.mark.parametrize("pattern", ["", "/out", "/out/part-*"])
 @pytest.mark.parametrize("marks", [[], ["_temporary"], ["_temporary", "_SUCCESS"]])
-def test_reading_an_unfinished_output_warns(tmp_path, capsys, scheme, pattern, marks):
+@pytest.mark.parametrize("folder", ["", "day=1/"])
+def test_an_unfinished_output_is_refused(tmp_path, scheme, pattern, marks, folder):
     system, root = fsspec.url_to_fs(f"{scheme}{tmp_path}")
-    system.mkdir(f"{root}/out")
-    system.pipe({f"{root}/out/{name}": b"a\n" for name in ["part-00000", *marks]})
-    remarks = Remarks()
-    sources = expand([f"{scheme}{tmp_path}{pattern}"], remarks=remarks)
-    system.rm(f"{root}/out", recursive=True)
-    said = capsys.readouterr().err + "".join(remarks.lines())
-    assert len(sources) == 1
-    assert ("may lack parts" in said) == (marks == ["_temporary"])
+    system.mkdir(f"{root}/out/{folder}")
+    system.pipe({f"{root}/out/{name}": b"a\n" for name in [f"{folder}part-00000", *marks]})
+    given = f"{scheme}{tmp_path}{pattern}".replace("part-*", f"{folder}part-*")
+    try:
+        if marks == ["_temporary"]:
+            with pytest.raises(InputError, match=r"may lack parts.*remove .*out/_temporary"):
+                expand([given])
+        else:
+            assert len(expand([given])) == 1
+    finally:
+        system.rm(f"{root}/out", recursive=True)

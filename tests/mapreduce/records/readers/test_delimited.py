@@ -21,7 +21,6 @@ from mapreduce import Text
 from mapreduce.errors import InputError, JobDefinitionError, UsageError
 from mapreduce.plan import Split
 from mapreduce.records.inputs.split_planning import expand, plan_splits
-from mapreduce.system.warning_lines import forget_warnings
 from tests.mapreduce.reading import batches_of, places, refusal
 
 DELIMITERS = [
@@ -136,13 +135,6 @@ def test_a_delimiter_of_zero_bytes_does_not_hide_an_archive(tmp_path: Path) -> N
 def test_a_delimiter_of_zero_bytes_does_not_hide_a_byte_order_mark(tmp_path: Path, codec: str) -> None:
     (tmp_path / "in").write_text("ab\0c\0", encoding=codec)
     assert records_of(tmp_path / "in", Text(delimiter="\0")) == ["ab", "c"]
-
-
-def test_line_ends_of_windows_get_a_warning(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    forget_warnings()
-    (tmp_path / "in").write_bytes(b"a\r\n\r\nb")
-    assert records_of(tmp_path / "in", Text(delimiter="\n\n")) == ["a\r\n\r\nb"]
-    assert r"use '\r\n\r\n'" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("delimiter", ["", b"\n", "€"])

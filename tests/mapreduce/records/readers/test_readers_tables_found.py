@@ -18,7 +18,6 @@ from mapreduce import Csv, task
 from mapreduce.records.inputs.split_planning import expand, plan_splits
 from mapreduce.records.readers.rows import MissingColumn, Row
 from mapreduce.records.readers.table_rows import EMPTY_ROWS, REPEATED_HEADERS, plain_number
-from mapreduce.records.readers.tables import SPACED
 from tests.mapreduce.reading import batches_of, in_a_folder, read, refusal, sizes
 
 
@@ -109,7 +108,11 @@ def test_an_escaped_quote_is_one(tmp_path: Path) -> None:
             Csv(),
             ["line 2: 2 fields", "Csv(skip_lines=N) for the N lines above it"],
         ),
-        ('id, title\n1, "Open City"\n', Csv(), ["line 1: fields have spaces", "Csv(skipinitialspace=True)"]),
+        (
+            'id,title,n\n1, "Open City",2\n',
+            Csv(),
+            ["line 1: fields have spaces", "Csv(skipinitialspace=True)"],
+        ),
         ("a,b,a\n1,2,3\n", Csv(), ["names column 'a' twice", "Csv(number_repeated=True)"]),
         (
             "a,b\n1,2\nthe end\n",
@@ -148,17 +151,6 @@ def test_what_is_left_out_is_counted(tmp_path: Path) -> None:
             assert [row["city"] for batch in batches for row in batch.records] == ["Oslo", "Bergen"]
             assert task.counters == {EMPTY_ROWS: 4, REPEATED_HEADERS: 1}
             task.counters.clear()
-
-
-def test_blanks_behind_delimiters_belong_to_fields_and_are_told(tmp_path: Path) -> None:
-    task.counters.clear()
-    [row] = table(tmp_path, "id, city\n1, Oslo\n", Csv())
-    assert row == {"id": "1", " city": " Oslo"}
-    assert row["city"] == " Oslo"
-    assert task.counters == {SPACED: 1}
-    assert table(tmp_path, "id, city\n1, Oslo\n", Csv(skipinitialspace=True)) == [{"id": "1", "city": "Oslo"}]
-    assert table(tmp_path, "id, city\n1,Oslo\n", Csv()) == [{"id": "1", " city": "Oslo"}]
-    assert task.counters == {SPACED: 1}
 
 
 @in_a_folder(150)

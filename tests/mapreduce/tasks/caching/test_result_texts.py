@@ -31,11 +31,23 @@ class Removing:
         (Reply("good"), "Reply({'label': 'good'})"),
         (collections.OrderedDict(a=1), "OrderedDict(('a', 1))"),
         (datetime.timedelta(1), "timedelta(1, 0, 0)"),
+        (datetime.date(2024, 1, 2), "date('2024-01-02')"),
+        (
+            datetime.datetime(2024, 1, 2, tzinfo=datetime.UTC),
+            "datetime('2024-01-02 00:00:00', timezone(timedelta(0, 0, 0)))",
+        ),
         ([pickle.dumps(one, 5) for one in (1, "b")], "[1, 'b']"),
     ],
 )
 def test_a_result_is_shown_with_the_names_of_its_classes(result, text):
     assert text_of(pickle.dumps(result, 5) + b"tags!") == text
+
+
+def test_an_array_is_shown_by_its_shape_and_type():
+    numpy = pytest.importorskip("numpy")
+    whole = numpy.zeros((2, 384), "float32")
+    assert text_of(pickle.dumps(whole, 5)) == "array(shape=(2, 384), dtype='float32')"
+    assert text_of(pickle.dumps(whole[:, ::2], 5)) == "array(shape=(2, 192), dtype='float32')"
 
 
 def test_no_function_of_the_pickle_is_called(tmp_path):
