@@ -38,17 +38,24 @@ def layout_in(file: BinaryIO, style: Style) -> bytes:
     """Like `layout_of`, for an open part that is not empty."""
     if not style.has_layout:
         return b""
-    layout: bytes | None = b""
     if style.format == PARQUET:
-        layout = _final_schema(file)
-    elif style.dialect:
+        schema = _final_schema(file)
+        return UNFINISHED if schema is None else xxh3_128_digest(schema)
+    from mapreduce.records.inputs.compression import decompressed
+
+    # It must last until the header is read, since it closes the file.
+    text = decompressed(file, style.compress, "a part of the output") if style.compress else file
+    is_escaped = bool(style.delimiter_if_escaping) and _finds_escapes(text, style.delimiter_if_escaping)
+    header: bytes | None = b""
+    if style.dialect:
         from mapreduce.records.columns.csv_drafts import final_header
 
-        layout = final_header(style, file)
-    if layout is None:
+        file.seek(0)
+        header = final_header(style, file)
+    if header is None:
         return UNFINISHED
-    digest = xxh3_128_digest(layout)
-    return columns_in(digest) + _ESCAPES if _finds_escapes(file, style) else digest
+    digest = xxh3_128_digest(header)
+    return columns_in(digest) + _ESCAPES if is_escaped else digest
 
 
 def has_escapes(layout: bytes) -> bool:
@@ -61,17 +68,11 @@ def columns_in(layout: bytes) -> bytes:
     return layout if layout == UNFINISHED else layout[: -len(_ESCAPES)]
 
 
-def _finds_escapes(file: BinaryIO, style: Style) -> bool:
-    if not (delimiter := style.delimiter_if_escaping):
-        return False
-    from mapreduce.records.inputs.compression import decompressed
+def _finds_escapes(text: BinaryIO, delimiter: str) -> bool:
     from mapreduce.records.outputs.cells import may_have_escapes
 
-    file.seek(0)
-    if style.compress:
-        file = decompressed(file, style.compress, "a part of the output")
     end = b"\n"
-    while block := file.read(SEARCHED_BYTES):
+    while block := text.read(SEARCHED_BYTES):
         if may_have_escapes(end + block[:2], delimiter) or may_have_escapes(block, delimiter):
             return True
         end = (end + block[-2:])[-2:]

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import fsspec
 import pytest
 import ringreduce as rr
 
@@ -51,6 +52,10 @@ def test_recorded_and_trusted_folders_are_skipped(
     out: str, types: Any, trust: bool | None, days: str, read_days: set[str]
 ) -> None:
     rows_of(DAYS).write_parquet(out, partition_by="day", folder_types=types)
+    if types is None:  # as other programs name their files
+        system, root = fsspec.core.url_to_fs(out)
+        for part in system.glob(f"{root}/*/part-*"):
+            system.mv(part, part.replace(".by-int", ""))
     replace(rr.read_parquet(out, where=THIRD, trust_folders=trust), "copy")
     assert read_days == {f"day={day}" for day in days}
     assert rr.read_parquet("copy").count() == 2

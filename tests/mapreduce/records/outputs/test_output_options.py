@@ -63,7 +63,7 @@ def test_csv_is_read_again_by_csv(tmp_path: Path) -> None:
     ]
     assert {word.removeprefix("'"): int(count) for word, count in rows} == COUNTS
     again = Job(mapper=lambda row: [(row["word"], row["count"])], reader=Csv(header=["word", "count"]))
-    assert dict(again.run(out, inline=True)) == dict(rows)
+    assert dict(again.run(out, inline=True)) == {word: str(count) for word, count in COUNTS.items()}
 
 
 @pytest.mark.parametrize("option", ["by_key", "overwrite"])

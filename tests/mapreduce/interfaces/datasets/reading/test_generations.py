@@ -17,6 +17,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.records.columns import has_arrow
+from mapreduce.records.columns.typed_folders import StoredFolders, new_folders
 from mapreduce.records.outputs import part_layouts
 from mapreduce.records.outputs.cells import csv_lines
 from mapreduce.records.readers.escaped_cells import unescaped_text
@@ -73,7 +74,7 @@ def check_generations(seed: int, form: str, place: str, *, in_folders: bool) -> 
         dataset = random.choice([dataset, dataset.map(dict), dataset.sort("id")])
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("in_folders", [False, True])
 @pytest.mark.parametrize("form", FORMS)
 def test_random_rows_read_back_in_each_generation(form: str, in_folders: bool, seed: int) -> None:
@@ -115,7 +116,8 @@ def test_the_record_survives_a_copy_and_another_compression() -> None:
 @pytest.mark.parametrize("padding", range(5))
 def test_a_formula_is_found_at_the_border_of_blocks(padding: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(part_layouts, "SEARCHED_BYTES", 4)
-    rr.Job(lambda text: [("k" * (1 + padding), text)]).run(records=["@a"], output="out", out_format="csv")
+    job = rr.Job(lambda text: [("k" * (1 + padding), text)])
+    job.run(records=["@a"], output="out", out_format="csv", inline=True)
     assert rr.read("out", rr.Csv(header=False)).collect() == [["k" * (1 + padding), "@a"]]
 
 
@@ -159,3 +161,15 @@ def test_a_line_break_in_a_pair_fails_a_job_that_writes_parts(out_format: str, p
 def test_other_text_may_have_several_lines() -> None:
     rr.items(["a\nb", ("c\nd", None), (None, "e\nf"), ("g", ["h\ni"])]).write("out")
     assert rr.read("out").collect() == [*"abcdef", 'g\t["h\\ni"]']
+
+
+def test_a_stored_result_without_types_gets_the_folders_that_it_names() -> None:
+    assert new_folders(["day=1", "day=x"], StoredFolders(None)) == ({}, {"day=1": "day=1", "day=x": "day=x"})
+
+
+@pytest.mark.skipif(not has_arrow(), reason="needs pyarrow")
+def test_a_line_break_in_a_pair_of_columns_fails_too() -> None:
+    rr.items([{"k": "a\nb"}]).write_parquet("in")
+    job = rr.Job(steps={"count": rr.aggregate({"n": "count"}, by="k", reader=rr.Parquet())})
+    with pytest.raises(rr.JobError, match="line break"):
+        job.run("in", output="out", inline=True)

@@ -112,11 +112,9 @@ def read_sales(request: pytest.FixtureRequest) -> Callable[..., rr.Dataset[Any]]
 
 
 @pytest.mark.parametrize(
-    "options", [{"folder_columns": True}, {"types": {"year": int}}, {"columns": ["n", "year"]}]
+    "options", [{}, {"folder_columns": True}, {"types": {"year": int}}, {"columns": ["n", "year"]}]
 )
-def test_folder_columns_that_are_asked_for_are_in_every_row(
-    read_sales: Any, options: Any, said: Said
-) -> None:
+def test_folder_columns_are_in_every_row(read_sales: Any, options: Any, said: Said) -> None:
     sales = read_sales(**options)
     expected = [{"n": 1, "year": 2025}, {"n": 2, "year": 2026}]
     for rows in (sales, sales.map(dict), sales.filter(lambda row: row["year"]), sales.limit(2), sales.keep()):
@@ -128,7 +126,7 @@ def test_folder_columns_that_are_asked_for_are_in_every_row(
 
 
 def test_a_verb_that_names_a_folder_column_gets_it_behind_a_filter(read_sales: Any, said: Said) -> None:
-    picked = read_sales().filter(lambda row: row["n"] > 1)
+    picked = read_sales(folder_columns=False).filter(lambda row: row["n"] > 1)
     assert picked.aggregate({"n": "count"}, by="year").collect() == [{"year": 2026, "n": 1}]
     assert picked.select("year").collect() == [{"year": 2026}]
     assert picked.join(rr.items([{"year": 2026, "k": 0}]), "year").count() == 1
@@ -137,7 +135,7 @@ def test_a_verb_that_names_a_folder_column_gets_it_behind_a_filter(read_sales: A
 
 
 def test_a_folder_column_that_one_branch_names_stays_out_of_the_others(read_sales: Any) -> None:
-    sales = read_sales()
+    sales = read_sales(folder_columns=False)
     years = sales.select("n", "year")
     assert sales.union(years).collect()[:3] == [{"n": 1}, {"n": 2}, {"n": 1, "year": 2025}]
     assert sales.join(years, "n").sort("n").take(1) == [{"n": 1, "year": 2025}]
