@@ -4,6 +4,8 @@ Only a part's name tells ours from other people's: it is like `part-00000.escape
 folders, that record appears together with the rows, survives any copy or glob, and costs no request.
 
 The apostrophes leave the text before it is parsed, so every parser keeps its speed. No line end moves.
+
+Shell: builds on the parser of rows, which counts in the running task.
 """
 
 from __future__ import annotations

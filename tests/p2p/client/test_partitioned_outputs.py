@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import os
 import signal
 from contextlib import suppress
@@ -61,6 +62,21 @@ def test_peers_write_the_files_at_a_url(
         days(1).write_json(f"{URL}/day=a", overwrite=True)
         days(*ODD).write_parquet(URL, partition_by="day", overwrite=True)
     assert stored(bucket) == right
+
+
+def test_peers_tell_whether_a_day_at_a_url_keeps_its_types(
+    ring: LocalSwarm, bucket: Store, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    np, pq = pytest.importorskip("numpy"), pytest.importorskip("pyarrow.parquet")
+    monkeypatch.setattr(finishing, "FEW_BYTES", 0)
+    monkeypatch.setattr(file_plans, "frames_in", lambda *_: pytest.fail("rows came to the client"))
+    with rr.session(on=ring, env=keys(bucket), url_only=True):
+        for a, b in (np.ones(1, np.float32),) * 2, ([0.5], [0.1]):
+            rr.items([{"day": 1, "a": a, "b": b}]).write_parquet(
+                URL, partition_by="day", replace_partitions=True
+            )
+    schema = pq.read_schema(io.BytesIO(stored(bucket)["day=1/part-00000.by-int.parquet"]))
+    assert [field.type.value_type for field in schema] == ["float", "double"]
 
 
 def test_folders_on_the_ring_are_replaced_added_and_removed(ring: LocalSwarm) -> None:

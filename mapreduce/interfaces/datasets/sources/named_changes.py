@@ -15,6 +15,7 @@ from mapreduce.interfaces.datasets.sources.table_files import file_sizes
 from mapreduce.interfaces.sessions.session import current_session
 from mapreduce.records import readers
 from mapreduce.records.outputs.styles import is_escaped_part
+from mapreduce.records.readers.folders import agreed_types, folder_columns, folder_type
 
 __all__ = ["changes_by_names"]
 
@@ -27,3 +28,13 @@ def changes_by_names(reader: Any, paths: Sequence[str]) -> Iterator[RowChange]:
     names = file_sizes(current_session(), paths)
     if isinstance(reader, readers.Csv) and not reader.keep_apostrophes and any(map(is_escaped_part, names)):
         yield RowChange("text such as '@shop' has no apostrophe before it", "keep_apostrophes=True")
+    declared = getattr(reader, option) or ()
+    for column, kind in agreed_types(names).items():
+        guessed = {folder_type(text) for name in names if (text := folder_columns(name).get(column))}
+        for other in guessed - {kind} if column not in declared else ():
+            yield RowChange(
+                f"column {column!r} is {kind.__name__}, as its folders record",
+                f"{option}={{{column!r}: {other.__name__}}}",
+                (column,),
+                earlier_type=other.__name__,
+            )

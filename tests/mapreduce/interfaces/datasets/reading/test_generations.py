@@ -21,6 +21,7 @@ from mapreduce.records.columns.typed_folders import StoredFolders, new_folders
 from mapreduce.records.outputs import part_layouts
 from mapreduce.records.outputs.cells import csv_lines
 from mapreduce.records.readers.escaped_cells import unescaped_text
+from mapreduce.system.work_directory import WorkDirectory
 
 Row = dict[str, Any]
 FORMS = ["csv", "json", *["parquet"] * has_arrow()]
@@ -170,6 +171,12 @@ def test_a_stored_result_without_types_gets_the_folders_that_it_names() -> None:
 @pytest.mark.skipif(not has_arrow(), reason="needs pyarrow")
 def test_a_line_break_in_a_pair_of_columns_fails_too() -> None:
     rr.items([{"k": "a\nb"}]).write_parquet("in")
-    job = rr.Job(steps={"count": rr.aggregate({"n": "count"}, by="k", reader=rr.Parquet())})
+    job = rr.steps.aggregate({"n": "count"}, by="k", reader=rr.Parquet())
     with pytest.raises(rr.JobError, match="line break"):
         job.run("in", output="out", inline=True)
+
+
+def test_parts_that_are_only_printed_may_have_line_breaks() -> None:
+    with WorkDirectory() as directory:
+        rr.Job(lambda text: [(text, 1)]).run(records=["a\nb"], output=f"{directory}/out", inline=True)
+        assert Path(directory, "out/part-00000").read_text() == "a\nb\t1\n"
