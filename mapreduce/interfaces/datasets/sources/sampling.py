@@ -38,6 +38,7 @@ from mapreduce.interfaces.datasets.sources.sample_positions import (
     stretches,
 )
 from mapreduce.interfaces.datasets.sources.sampled_damage import SampledDamage
+from mapreduce.interfaces.datasets.sources.total_rows import label_in, total_in
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import OwnInputs
 from mapreduce.plan import Split
@@ -90,6 +91,7 @@ class SettledCsv:
         fields: It has the sample of each column whose type is inferred.
         folders: It has an example value for each column that folders name and no header has.
         guessed: These columns are floats only because they have no values.
+        totals: It describes a file's last row, if that has the totals of the others.
         row_changes: In these ways the rules of columns give other rows than 0.14 did.
     """
 
@@ -98,6 +100,7 @@ class SettledCsv:
     folders: Mapping[str, str] = field(default_factory=dict)
     guessed: tuple[str, ...] = ()
     row_changes: Sequence[RowChange] = ()
+    totals: str = ""
 
 
 def settled_csv(
@@ -206,6 +209,8 @@ class _TableSample:
         self._is_whole = True  # also of further files, and of those on peers
         self._is_ours = True
         self._has_long_rows = False
+        self._totals = ""
+        self._last_row: dict[str, str] = {}
         self.files_read = 0
 
     def read_files(self, session: Session, files: Sequence[InputSource]) -> None:
@@ -222,6 +227,9 @@ class _TableSample:
             with damage.sampling(file), _batches(reader, file) as batches:
                 if not self._read(batches, size_bytes, max_rows):
                     unfinished.append(Beginning(file, size_bytes))
+                elif label_in(self._last_row) and not self._totals:
+                    with _batches(reader, file) as again:
+                        self._note_totals(file.name, [row for one in again for row in _good_and_bad(one)[0]])
                 self.files_read += bool(self._columns)
         for beginning in further:
             if damage.leaves_out(beginning.file):
@@ -268,6 +276,7 @@ class _TableSample:
         is_whole = True
         columns: list[ColumnSample] = []
         rows: list[dict[str, str]] = []
+        self._last_row = {}
         for batch in batches:
             if min(bytes_left, rows_left) <= 0 and (has_rows or first_error):
                 is_whole = False
@@ -283,6 +292,7 @@ class _TableSample:
             first_error = first_error or next(iter(bad), None)
             has_rows = has_rows or bool(good)
             rows += good
+            self._last_row = good[-1] if good else self._last_row
             if len(rows) >= JUDGED_ROWS:
                 self._add_rows(columns, rows)
                 rows = []
@@ -291,11 +301,16 @@ class _TableSample:
         self._add_rows(columns, rows)
         return is_whole
 
+    def _note_totals(self, file_name: str, rows: Sequence[dict[str, str]]) -> None:
+        if not (self._totals or is_part(os.path.basename(file_name))) and (label := total_in(rows)):
+            self._totals = f"{shown(file_name)}: its last row, {label!r}, has the totals of the others"
+
     def read_on_peers(self, session: Session, paths: tuple[str, ...]) -> None:
         self._has_all_rows = False
         reader = untyped(self._reader)
         for file_name, rows in first_rows_on_peers(session, paths, reader, may_skip=not self._is_guess):
             self._add_rows(self._columns_of(file_name, tuple(rows[0])), rows)
+            self._note_totals(file_name, rows)
             self._is_whole = self._is_whole and len(rows) < ROWS_PER_FILE_ON_PEERS
 
     def _add_rows(self, columns: Sequence[ColumnSample], rows: Sequence[dict[str, str]]) -> None:
@@ -362,7 +377,9 @@ class _TableSample:
         reader = replace(reader, types=types | declared or None, inferred=tuple(inferred), all_columns=header)
         samples = {name: column.fields for name, column in inferred.items()}
         guessed = tuple(name for name, column in inferred.items() if column.is_blank and self._has_all_rows)
-        return SettledCsv(readings.applied_to(reader), samples, folders, guessed, readings.row_changes())
+        return SettledCsv(
+            readings.applied_to(reader), samples, folders, guessed, readings.row_changes(), self._totals
+        )
 
     def _warn_of_doubts(self, columns: Sequence[ColumnSample]) -> None:
         doubts = list(filter(None, map(ColumnSample.doubt, columns)))

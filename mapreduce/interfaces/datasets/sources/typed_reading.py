@@ -111,6 +111,8 @@ def read_csv(
         settled = settled_csv(
             session, paths, reader, finds_delimiter=finds_delimiter, finds_separators=finds_separators
         )
+    if settled.totals and "footer_lines" not in options:
+        raise InputError(f"{settled.totals}; to leave it out, pass footer_lines=1, and to keep it, 0")
     node = _typed(paths, settled.reader, split_bytes, whole_files)
     if typed := columns_of(node):
         sampled = typed.with_samples(settled.fields)

@@ -81,6 +81,8 @@ def test_empty_rows_stay_in_one_column_in_parts_and_on_request():
         ("```csv\na,n\nx,1\n```\n", "skip_lines=1, footer_lines=1", {"skip_lines": 1, "footer_lines": 1}, 1),
         ("name;price, EUR\nAda;9,5\nBo;10,25\n", "delimiter=';'", {"delimiter": ";"}, 2),
         ("name n\nAda 1\nBo 2\n", "delimiter=' '", {"delimiter": " "}, 2),
+        ("name,n\nAda,1.5\nBo,\nCy,2\nTotal,3.5\n", "totals.*footer_lines=1", {"footer_lines": 1}, 3),
+        ("name;n\nAda;1.000,5\nBo;2\nSumme:;1.002,5\n", "totals", {"footer_lines": 0}, 3),
         ("prompt,reply\nhi, you\nho, me\n", "skipinitialspace=False", {"skipinitialspace": False}, 2),
     ],
 )
@@ -110,6 +112,10 @@ def test_an_ambiguous_file_fails_and_names_an_option_that_works(text, cause, opt
 )
 def test_unusual_headers_are_headers(text):
     assert len(rows(text)) == 2
+
+
+def test_a_row_that_is_only_called_total_is_a_row():
+    assert len(rows("firm,n\nShell,1\nBP,2\nTotal,4\n")) == 3
 
 
 def test_a_plain_reader_loses_no_first_row_either():
