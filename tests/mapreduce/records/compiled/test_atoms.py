@@ -57,7 +57,8 @@ def test_both_cores_agree_on_them(check: fuzzing.Check) -> None:
 
 
 def test_a_key_goes_to_the_partition_that_it_had_in_release_0_6() -> None:
-    assert Partitions(1000).of(KEYS) == [712, 288, 288, 410, 410, 601, 531, 145, 421, 531]
+    # But for the two in a repeated hour, which now go with their instants.
+    assert Partitions(1000).of(KEYS) == [712, 288, 288, 288, 983, 601, 531, 145, 421, 531]
 
 
 @needs_core

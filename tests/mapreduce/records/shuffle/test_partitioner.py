@@ -100,6 +100,6 @@ def test_rows_that_are_one_object_are_divided_as_any_others() -> None:
     ]
 
 
-def test_weighted_keys_that_only_python_calls_equal_are_told_apart() -> None:
+def test_weighted_keys_that_are_equal_make_one_border() -> None:
     sample = [[key, 1.0] for key in (1.0, 0.0, 1, -0.0, True, 1)]
-    assert repr(borders_of(sample, 6)) == "[True, 1, -0.0, 0.0]"
+    assert borders_of(sample, 6) == [0, 1]

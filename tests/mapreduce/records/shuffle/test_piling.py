@@ -55,7 +55,7 @@ def test_keys_of_which_hardly_any_comes_again_are_piled_up() -> None:
     assert len(found) > 1000
     rows = found.take_rows()
     assert is_piled(rows)
-    assert values_by_key(rows)[str, "often"] == [*range(5), *range(5)]
+    assert values_by_key(rows)["often"] == [*range(5), *range(5)]
 
 
 def test_keys_that_come_again_and_again_are_grouped() -> None:
@@ -88,7 +88,7 @@ def test_the_items_of_one_dict_stay_as_they_are_and_several_are_united() -> None
     assert found.take_rows() == Rows(["a", "b"], [1, 2], is_single=True)
     found.add_items(["a", "b"], [1, 2])
     found.add_items(["b", "c"], [3, 4])
-    assert values_by_key(found.take_rows()) == {(str, "a"): [1], (str, "b"): [2, 3], (str, "c"): [4]}
+    assert values_by_key(found.take_rows()) == {"a": [1], "b": [2, 3], "c": [4]}
 
 
 @pytest.mark.parametrize(

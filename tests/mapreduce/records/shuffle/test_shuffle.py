@@ -18,7 +18,7 @@ from mapreduce.records.shuffle.map_output import MapOutput
 from mapreduce.records.shuffle.passing import sorted_pairs
 from mapreduce.records.shuffle.run_ranges import memory_needed
 from mapreduce.records.values.keys import Partitions
-from tests.mapreduce.contract import exactly, keys
+from tests.mapreduce.contract import in_order, keys
 from tests.mapreduce.map_task import (
     NONE,
     PLENTY,
@@ -129,9 +129,9 @@ def test_a_pile_is_sorted_like_groups_without_being_grouped(
         assert merged([pile], piled) == expected_groups
         for run, task in ((pile, piled), (groups, grouped)):
             found = sorted_pairs([KeyRange([run] if run else [], fits=True)], task.files, has_keys=True)
-            assert [(exactly(key), exactly(value)) for key, value in found] == [
-                (key, value) for key, values in expected_groups for value in values
-            ]
+            in_turn = list(found)
+            assert in_turn == sorted(in_turn, key=lambda pair: in_order(pair[0]))
+            assert expected(in_turn) == expected_groups
 
 
 @pytest.mark.parametrize("memory", [PLENTY, NONE], ids=["in memory", "spilled"])
