@@ -5,29 +5,37 @@ does so says it in `Read.row_changes`, together with the option that keeps the e
 earlier release behind such a reader then refuses to compute a missing row (`changed_rows`). One that has
 all its rows goes on, so a change that does not reach the function costs nothing.
 
-Rows may also come by way of the script, or of a file that it has written. So the inputs of this process's
-earlier actions count too.
+Rows may also come by way of the script, or of a file that it has written. So the input of an earlier
+action of this process counts too, for items and for files that may have been written since.
 
 Shell: remembers inputs, whose readers may sample files.
 """
 
 from __future__ import annotations
 
+import os
+import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache, partial
+from math import inf
 from weakref import ref
 
 from mapreduce.engines.kept.changed_rows import RowChange, finders
 from mapreduce.errors import JobError
 from mapreduce.interfaces.datasets.logical.nodes import Mapped, Node, Read, in_order, used_columns
+from mapreduce.records.inputs.names import is_url, shown, without_secrets
+from mapreduce.records.inputs.split_planning import expand
 
 __all__ = ["RowChange", "remember_inputs"]
 
 MAX_REMEMBERED = 64
+CLOCK_TICK_S = 0.02  # the times of files lag so much
 
 
-_earlier: dict[tuple[str, ...], tuple[Callable[[], Iterable[RowChange]], ...]] = {}
+_Finders = tuple[Callable[[], Iterable[RowChange]], ...]
+_earlier: dict[tuple[str, ...], tuple[float, _Finders]] = {}  # with the time of the first such action
 
 
 def remember_inputs(ends: Iterable[Node]) -> None:
@@ -40,9 +48,9 @@ def remember_inputs(ends: Iterable[Node]) -> None:
     finders.update({name: cache(partial(_changes_before, own)) for name, own in parents.items()})
     for read in nodes:
         if isinstance(read, Read) and read.inputs.paths:
-            _earlier.pop(read.inputs.paths, None)
+            since_s, _ = _earlier.pop(read.inputs.paths, (time.time() - CLOCK_TICK_S, ()))
             if read.row_changes:
-                _earlier[read.inputs.paths] = read.row_changes
+                _earlier[read.inputs.paths] = since_s, read.row_changes
     for paths in list(_earlier)[:-MAX_REMEMBERED]:
         _earlier.pop(paths, None)
 
@@ -61,14 +69,25 @@ def _changes_before(parents: Iterable[ref[Node]]) -> list[RowChange]:
     changes = [
         change
         for read in reads
-        for change in _found(read.row_changes)
+        for change in _found(read.inputs.paths, read.row_changes)
         if _shows(change, used[read], is_combined=read in combined)
     ]
     own_paths = {read.inputs.paths for read in reads}
-    for paths, own in list(_earlier.items()):
-        if paths not in own_paths:
-            changes += [change for change in _found(own) if not change.only_drops]
+    written_s = cache(lambda: max(map(_written_s, reads), default=0))
+    for paths, (since_s, own) in list(_earlier.items()):
+        if paths not in own_paths and written_s() >= since_s:
+            changes += [change for change in _found(paths, own) if not change.only_drops]
     return changes
+
+
+def _written_s(read: Read) -> float:
+    """Return when an input was last written; infinity for items, and if that is unknown."""
+    if read.inputs.items is not None or any(map(is_url, read.inputs.paths)):
+        return inf
+    try:
+        return max((os.path.getmtime(file.path) for file in expand(read.inputs.paths, hidden="_")), default=0)
+    except (JobError, OSError):  # as for the files of the ring
+        return inf
 
 
 def _shows(change: RowChange, used: tuple[str, ...] | None, *, is_combined: bool) -> bool:
@@ -77,7 +96,9 @@ def _shows(change: RowChange, used: tuple[str, ...] | None, *, is_combined: bool
     return used is None or change.columns is None or not set(change.columns).isdisjoint(used)
 
 
-def _found(row_changes: Iterable[Callable[[], Iterable[RowChange]]]) -> Iterator[RowChange]:
+def _found(paths: tuple[str, ...], row_changes: _Finders) -> Iterator[RowChange]:
     for find in row_changes:
         with suppress(JobError):  # the action reports it
-            yield from find()
+            yield from (
+                replace(one, what=f"in {shown(without_secrets(paths[0]))}, {one.what}") for one in find()
+            )

@@ -1,5 +1,6 @@
 """A cache of an earlier release pays for no row that is now read differently, unless it is asked."""
 
+import os
 import re
 from contextlib import contextmanager
 from pathlib import Path
@@ -94,6 +95,16 @@ def test_rows_that_come_by_way_of_the_script_or_its_files_count_too():
     table(change=PRICES).write_json("between")
     refused(rr.read_json("between"))
     assert run(rr.items(table("c,3\n").collect())) == 1
+
+
+def test_an_earlier_action_does_not_matter_for_a_file_that_is_older():
+    Path("other").write_text("a\n")
+    with earlier_release():
+        run(rr.read("other"))
+    Path("other").write_text("a\nb\n")
+    os.utime("other", (1, 1))
+    table(change=PRICES).count()
+    assert run(rr.read("other")) == 1
 
 
 def test_results_that_an_edit_accepts_count_too():
