@@ -2,7 +2,9 @@
 
 Each row is copied when it is given, as far as it consists of containers, NumPy arrays, dataclasses and
 namespaces. Any other object stays itself: it may be costly to copy, or be known by its identity. If such an
-object is the whole row, and comes again with other attributes, the job fails.
+object comes again in the next row with other attributes, the job fails.
+
+Shell: tells objects apart by their ids.
 """
 
 from __future__ import annotations
@@ -12,7 +14,7 @@ from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
 from copy import copy
-from types import SimpleNamespace
+from types import ModuleType, SimpleNamespace
 from typing import Any
 
 from mapreduce.errors import JobDefinitionError
@@ -35,13 +37,12 @@ def as_given(rows: Iterator[Any]) -> Iterator[Any]:
 
 
 class _Copier:
-    """Copies the rows of one iterator, and remembers the last one that stays itself."""
+    """Copies the rows of one iterator, and remembers the objects that have stayed themselves in the last."""
 
-    __slots__ = ("_attributes", "_last")
+    __slots__ = ("_last",)
 
     def __init__(self) -> None:
-        self._last: object = None
-        self._attributes: dict[str, Any] = {}
+        self._last: dict[int, tuple[object, dict[str, Any]]] = {}  # each with its attributes, by its id
 
     def __call__(self, row: Any) -> Any:
         if type(row) in ATOMS:
@@ -50,19 +51,21 @@ class _Copier:
             return Row(row)
         if compiled.core and (found := compiled.core.kept(row, ATOMS)) is not None:
             return found
-        found = _copied(row, {}, MAX_DEPTH)
-        if found is row and type(row).__dictoffset__:
-            self._check_unchanged(row)
+        copies: dict[int, Any] = {}
+        found = _copied(row, copies, MAX_DEPTH)
+        self._last = {key: self._checked(one) for key, one in copies.items() if id(one) == key}
         return found
 
-    def _check_unchanged(self, row: Any) -> None:
-        now = {name: value for name, value in vars(row).items() if not name.startswith("_")}
-        if row is self._last and any(now.get(name) is not value for name, value in self._attributes.items()):
+    def _checked(self, one: object) -> tuple[object, dict[str, Any]]:
+        """Private attributes may be mere caches."""
+        now = {name: value for name, value in vars(one).items() if not str(name).startswith("_")}
+        _, before = self._last.get(id(one), (one, now))
+        if any(now.get(name) is not value for name, value in before.items()):
             raise JobDefinitionError(
-                f"a function changes a {type(row).__name__} and gives it again, while map_batches or reduce "
+                f"a function changes a {type(one).__name__} and gives it again, while map_batches or reduce "
                 "still holds it; give a new object for each row, or a dict or a dataclass"
             )
-        self._last, self._attributes = row, now
+        return one, now
 
 
 def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
@@ -77,6 +80,8 @@ def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
     if kind is tuple or (isinstance(value, tuple) and hasattr(kind, "_make")):
         return tuple.__new__(kind, [_copied(item, copies, depth - 1) for item in value])
     if not (issubclass(kind, dict | list | deque | set | bytearray | SimpleNamespace) or _is_record(kind)):
+        if kind.__dictoffset__ and not isinstance(value, type | ModuleType):
+            copies[id(value)] = value
         return value
     new = value
     with suppress(Exception):  # a subclass may refuse in any way

@@ -2,8 +2,6 @@
 
 That matters only where such a column is compared. So whoever drops an order reports it, and the code around
 decides: a task fails if its step compares the column, and `items` remembers it for later verbs.
-
-Shell: warns.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Refuses to compare the ordered categories of a table in `items`; see `records.columns.categories`.
 
 A function may have converted the column since, and only its values tell.
+
+Shell: builds nodes, which look at the caller's frames.
 """
 
 from __future__ import annotations

@@ -86,11 +86,12 @@ def test_other_objects_stay_themselves_and_a_row_may_hold_itself():
     assert all(one is box for one in (found["box"], *boxes))
 
 
-def test_an_object_that_comes_again_with_other_attributes_is_refused():
+@pytest.mark.parametrize("row_of", [lambda box: box, lambda box: ("key", [box])])
+def test_an_object_that_comes_again_with_other_attributes_is_refused(row_of):
     def reusing():
         box = Box()
         for box.score in (1, 2):
-            yield box
+            yield row_of(box)
 
     with pytest.raises(rr.JobError, match="changes a Box and gives it again"):
         list(as_given(reusing()))
