@@ -81,6 +81,7 @@ EXAMPLES = "mapreduce.examples"
 # A pure module may reach into the shell in these places only, when called.
 DOORS = {
     "mapreduce.records.values.named": "finds the classes of values among the modules that are imported",
+    "mapreduce.records.values.kinds": "finds time zones in this machine's database",
     "mapreduce": "loads its public names when they are first used",
 }
 

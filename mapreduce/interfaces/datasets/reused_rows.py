@@ -11,9 +11,11 @@ from __future__ import annotations
 
 import sys
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import copy
+from functools import cache
+from operator import methodcaller
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
@@ -39,16 +41,20 @@ def as_given(rows: Iterator[Any]) -> Iterator[Any]:
 class _Copier:
     """Copies the rows of one iterator, and remembers the objects that have stayed themselves in the last."""
 
-    __slots__ = ("_last",)
+    __slots__ = ("_last", "_quick_copier")
 
     def __init__(self) -> None:
         self._last: dict[int, tuple[object, dict[str, Any]]] = {}  # each with its attributes, by its id
+        self._quick_copier = cache(_quick_copier)
 
     def __call__(self, row: Any) -> Any:
-        if type(row) in ATOMS:
+        kind = type(row)
+        if kind in ATOMS:
             return row
-        if type(row) is Row and _are_atoms(map(type, row.values())):
+        if kind is Row and _are_atoms(map(type, row.values())):
             return Row(row)
+        if (quick := self._quick_copier(kind)) is not None and (found := quick(row)) is not None:
+            return found
         if compiled.core and (found := compiled.core.kept(row, ATOMS)) is not None:
             return found
         copies: dict[int, Any] = {}
@@ -68,6 +74,27 @@ class _Copier:
         return one, now
 
 
+def _quick_copier(kind: type) -> Callable[[Any], Any] | None:
+    """Return a function that gives what `_copied` does for the usual rows of a type, and else None."""
+    if _is_array(kind):
+        return methodcaller("copy", "K")
+    if _is_record(kind) and not hasattr(kind, "__slots__") and kind.__new__ is object.__new__:
+        return _flat_record
+    return None
+
+
+def _flat_record(record: Any) -> Any:
+    if not _are_atoms(map(type, record.__dict__.values())):
+        return None
+    new = object.__new__(type(record))
+    new.__dict__.update(record.__dict__)
+    return new
+
+
+def _is_array(kind: type) -> bool:
+    return kind is getattr(sys.modules.get("numpy"), "ndarray", None)
+
+
 def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
     """Return a value's copy. `copies` has those of its row so far, by the ids of their originals."""
     kind = type(value)
@@ -75,7 +102,7 @@ def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
         return value
     if id(value) in copies:
         return copies[id(value)]
-    if kind is getattr(sys.modules.get("numpy"), "ndarray", None):
+    if _is_array(kind):
         return copies.setdefault(id(value), value.copy("K"))
     if kind is tuple or (isinstance(value, tuple) and hasattr(kind, "_make")):
         return tuple.__new__(kind, [_copied(item, copies, depth - 1) for item in value])

@@ -24,6 +24,11 @@ class Record:
     inner: dict = field(default_factory=dict)
 
 
+@dataclass
+class Flat:
+    score: int = 0
+
+
 KINDS = {
     "flat": (dict, lambda row: row),
     "nested": (lambda: {"inner": [{}]}, lambda row: row["inner"][0]),
@@ -32,6 +37,7 @@ KINDS = {
     "OrderedDict": (lambda: OrderedDict(inner={}), lambda row: row["inner"]),
     "namespace": (lambda: SimpleNamespace(inner={}), lambda row: row.inner),
     "dataclass": (Record, lambda row: row.inner),
+    "flat dataclass": (Flat, vars),
     "array": (lambda: np.zeros(1, [("score", int)]), lambda row: row),
 }
 
