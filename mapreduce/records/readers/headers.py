@@ -185,8 +185,9 @@ def _are_spaced(dialect: Csv, lines: Sequence[str], delimiter: str) -> bool:
     from mapreduce.records.readers.first_rows import is_spaced
 
     rows = _sound_rows(dialect, lines, delimiter)
-    skipping = replace(dialect, skipinitialspace=True)
-    return delimiter != " " and is_spaced(rows) and rows != _sound_rows(skipping, lines, delimiter)
+    if delimiter == " " or not is_spaced(rows):
+        return False
+    return rows != _sound_rows(replace(dialect, skipinitialspace=True), lines, delimiter)
 
 
 def _has_spaced_rows(dialect: Csv, lines: Sequence[str], at: int, delimiter: str, width: int = 0) -> bool:
@@ -194,7 +195,7 @@ def _has_spaced_rows(dialect: Csv, lines: Sequence[str], at: int, delimiter: str
     judged = lines[at : at + JUDGED_LINES]
     if dialect.skipinitialspace is not None or width == 1 or f"{delimiter} " not in "".join(judged[:2]):
         return False
-    if not _are_spaced(dialect, judged, delimiter):
+    if not all(_are_spaced(dialect, some, delimiter) for some in (judged[:LINES_BEHIND], judged)):
         return False
     from mapreduce.records.readers.first_rows import is_value
 
