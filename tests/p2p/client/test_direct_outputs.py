@@ -111,7 +111,7 @@ def test_a_ring_output_is_written_replaced_and_read(swarm: LocalSwarm, tmp_path:
     COUNT.run(lines=LINES, by_key=True, output="ring:a/out/", overwrite=True, on=swarm)
     assert on_ring(swarm, "a/out/") == expected(tmp_path, by_key=True)
     swarm.put(__file__, "a/empty/_SUCCESS")
-    with pytest.raises(InputError, match="no files exist below it on the ring that a job reads"):
+    with pytest.raises(InputError, match="the directory has no files to read"):
         COUNT.run("ring:a/empty", on=swarm)
 
 

@@ -139,9 +139,17 @@ def test_the_address_of_a_peer_as_engine_is_pointed_to_swarm() -> None:
 
 
 def test_submit_prints_warnings_about_inputs(swarm: LocalSwarm, numbers: Path, capsys: Any) -> None:
-    (numbers / "_sent.txt").write_text("1\n")
+    (numbers / ".sent.txt").write_text("1\n")
     swarm.submit(COUNT, numbers).wait()
-    assert "_sent.txt" in capsys.readouterr().err
+    assert ".sent.txt" in capsys.readouterr().err
+
+
+def test_submit_refuses_a_name_with_an_underscore_until_it_is_decided(swarm: LocalSwarm, numbers: Path) -> None:
+    (numbers / "_sent.txt").write_text("1\n")
+    with pytest.raises(InputError, match=r"_sent\.txt begins with an underscore"):
+        swarm.submit(COUNT, numbers)
+    read, skipped = (swarm.submit(COUNT, numbers, underscores=way).result() for way in ("read", "skip"))
+    assert read.report()["input_records"] == skipped.report()["input_records"] + 1
 
 
 def test_the_limits_of_a_second_job_hold_for_its_steps_alone(swarm: LocalSwarm) -> None:

@@ -101,8 +101,8 @@ def test_a_swarm_gives_the_bytes_of_the_embedded_engine(
 def test_the_list_of_bad_records_and_the_count_of_hidden_files_are_those_of_one_machine(
     ringreduce: Run, address: str, tmp_path: Path
 ) -> None:
-    (tmp_path / "in" / "_old").mkdir(parents=True)
-    (tmp_path / "in" / "_old" / "b.txt").write_text("1\n")
+    (tmp_path / "in" / ".old").mkdir(parents=True)
+    (tmp_path / "in" / ".old" / "b.txt").write_text("1\n")
     (tmp_path / "in" / "a.txt").write_text("".join(f"{'x' * (i % 50 == 0)}{i}\n" for i in range(1_000)))
     (tmp_path / "job.py").write_text(
         "from mapreduce import Job\njob = Job(mapper=lambda line: [(int(line) % 3, 1)])\n"

@@ -182,7 +182,7 @@ def test_explain_shows_no_job_for_a_right_table_that_needs_none() -> None:
 
 def test_a_sessions_report_counts_what_every_job_has_left_out(tmp_path: Path) -> None:
     (tmp_path / "in").mkdir()
-    for name in ("a", "_b"):
+    for name in ("a", ".b"):
         (tmp_path / "in" / name).write_text("x")
     with rr.session(inline=True, report=tmp_path / "report.json"):
         assert rr.read(tmp_path / "in").count() == rr.items([1]).map(str).count()

@@ -279,8 +279,8 @@ def test_tables_whose_files_give_wrong_rows_are_refused(tmp_path: Path, monkeypa
 
 def test_a_table_on_the_ring_is_refused() -> None:
     remarks = Remarks()
-    remarks.add(Remark.HIDDEN, "ring:sales/_delta_log/0.json")
-    with pytest.raises(JobError, match="is a Delta or Hudi table"):
+    remarks.add(Remark.TABLE_LOG, "ring:sales/_delta_log/0.json")
+    with pytest.raises(JobError, match="is a Delta, Iceberg or Hudi table"):
         live_files([], [], remarks, print)
 
 
@@ -317,11 +317,8 @@ ID = "0a1b2c3d-0000-4000-8000-0123456789ab"
     [
         (f"ring:t/00000-0-{ID}.parquet", True),
         (f"/copy/{ID}-0_1-22-33_20240101120000123.parquet", True),
-        (f"zip://t/p=1/part-00000-{ID}-c000.snappy.parquet::/t.zip", True),
-        (f"http://127.0.0.1/t/part-00000-{ID}.c000.zstd.parquet", True),
         (f"/spark/part-00000-{ID}-c000.snappy.parquet", False),
-        (f"ring:t/p=1/part-00000-{ID}-c000.snappy.parquet", True),
-        ("zip://part-00000.parquet::/t.zip", False),
+        (f"ring:t/p=1/part-00000-{ID}-c000.snappy.parquet", False),
     ],
 )
 def test_a_file_named_like_those_of_tables_gets_a_warning(name: str, is_suspect: bool) -> None:
@@ -331,13 +328,15 @@ def test_a_file_named_like_those_of_tables_gets_a_warning(name: str, is_suspect:
     assert len(warnings) == is_suspect
 
 
-@pytest.mark.parametrize("more", [0, 1])
-def test_remote_folders_that_are_not_searched_get_a_warning(more: int) -> None:
-    warnings: list[str] = []
-    names = [f"memory://t/f{n}/part-00000-{ID}-c000.parquet" for n in range(MAX_REMOTE_FOLDERS + more)]
+def test_a_table_is_found_behind_many_other_remote_folders(tmp_path: Path) -> None:
+    system = pytest.importorskip("fsspec").filesystem("memory")
+    folders = [f"memory:/{tmp_path}/f{n}" for n in range(MAX_REMOTE_FOLDERS + 1)]
+    system.pipe(f"{folders[-1]}/.hoodie/hoodie.properties", b"")
+    names = [f"{folder}/part-00000-{ID}-c000.parquet" for folder in folders]
     files = [InputSource(path=name, name=name, size_bytes=1, splittable=True) for name in names]
-    live_files(files, [], Remarks(), warnings.append)
-    assert len(warnings) == more
+    with pytest.raises(JobError, match="Hudi table"):
+        live_files(files, [], Remarks(), print)
+    system.rm(folders[-1], recursive=True)
 
 
 @pytest.mark.parametrize("reader", [Parquet(where=[("v", "==", 1)]), JsonLines(types={"v": int})])
@@ -348,4 +347,4 @@ def test_planning_does_not_open_the_files_of_peers(reader: Any) -> None:
         InputSource(path=f"{IDENTIFIED}1,1,1,1,,/0{path}", name=f"a:{path}", size_bytes=1, splittable=True)
     ]
     assert checked_sources(steps.sum("v", reader=reader), files, [], Remarks(), warnings.append) == files
-    assert len(warnings) == isinstance(reader, Parquet)
+    assert not warnings

@@ -66,15 +66,14 @@ def test_all_rows_have_such_columns_in_one_order() -> None:
 
 
 @pytest.mark.parametrize("columns", [None, ["fee"]])
-def test_a_parquet_column_that_changes_its_spelling_gets_a_warning(columns: Any, said: Said) -> None:
+def test_a_parquet_column_that_changes_its_spelling_is_refused(columns: Any, said: Said) -> None:
     trips().collect()
     pa, pq = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
     pq.write_table(pa.table({"id": [3], "Fee": [2.5]}), "trips/2027.parquet")
     rr.read_parquet("trips", columns=["id"]).collect()
     assert not said()
-    rr.read_parquet("trips", columns=columns).collect()
-    (line,) = said().splitlines()
-    assert "some Parquet files have the column 'fee', and others 'Fee'" in line
+    with pytest.raises(rr.InputError, match="some Parquet files have the column 'fee', and others 'Fee'"):
+        rr.read_parquet("trips", columns=columns).collect()
 
 
 def test_a_condition_on_such_a_column_names_the_columns_that_a_file_has(said: Said) -> None:
