@@ -177,7 +177,8 @@ def unfinished(directory: str) -> InputError:
     name = shown(directory.rstrip("/"))
     return InputError(
         f"{name}: may lack parts: it has _temporary but no _SUCCESS, so its job still runs or was killed; "
-        f"wait, or repeat that job. To read it as it is, remove {name}/_temporary"
+        "wait, or repeat that job. If it has all parts, create an empty _SUCCESS in it. To read it as it is, "
+        f"remove {name}/_temporary"
     )
 
 

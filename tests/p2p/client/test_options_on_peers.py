@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from ringreduce import Job, LocalSwarm, TotalOrder, task
 
-from mapreduce.errors import TaskFailed, UsageError
+from mapreduce.errors import InputError, TaskFailed, UsageError
 
 pytestmark = pytest.mark.slow
 
@@ -144,12 +144,14 @@ def test_submit_prints_warnings_about_inputs(swarm: LocalSwarm, numbers: Path, c
     assert ".sent.txt" in capsys.readouterr().err
 
 
-def test_submit_refuses_a_name_with_an_underscore_until_it_is_decided(swarm: LocalSwarm, numbers: Path) -> None:
+def test_submit_refuses_a_name_with_an_underscore_until_it_is_decided(
+    swarm: LocalSwarm, numbers: Path
+) -> None:
     (numbers / "_sent.txt").write_text("1\n")
     with pytest.raises(InputError, match=r"_sent\.txt begins with an underscore"):
         swarm.submit(COUNT, numbers)
     read, skipped = (swarm.submit(COUNT, numbers, underscores=way).result() for way in ("read", "skip"))
-    assert read.report()["input_records"] == skipped.report()["input_records"] + 1
+    assert read.report()["input_bytes"] == skipped.report()["input_bytes"] + 2
 
 
 def test_the_limits_of_a_second_job_hold_for_its_steps_alone(swarm: LocalSwarm) -> None:

@@ -190,7 +190,7 @@ def test_formulas_come_back_whether_or_not_they_are_escaped() -> None:
 def test_rows_of_only_gaps_are_read_and_written_as_by_pandas(text: str, multiline: bool) -> None:
     pd = pytest.importorskip("pandas")
     frame = pd.read_csv(saved(text))
-    table = rr.read_csv("a.csv", multiline=multiline, split_bytes=1000)
+    table = rr.read_csv("a.csv", multiline=multiline, split_bytes=1000, empty_rows=True)
     assert rows_of(table) == json.loads(frame.to_json(orient="records"))
     for dataset in (table, table.map(dict)):
         dataset.write_csv("out", overwrite=True)

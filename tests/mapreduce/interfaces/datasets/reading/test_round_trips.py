@@ -109,7 +109,7 @@ def test_a_name_that_ends_in_tsv_means_tabs_for_rows_and_tables() -> None:
 
 
 @pytest.mark.parametrize(
-    ("name", "text", "rows", "warns"),
+    ("name", "text", "rows", "is_unclear"),
     [
         ("a.jsonl", "[1, 2]\n[3]\n", [[1, 2], [3]], False),
         ("a.ndjson", "[1, 2]\n", [[1, 2]], False),
@@ -123,12 +123,12 @@ def test_a_name_that_ends_in_tsv_means_tabs_for_rows_and_tables() -> None:
     ],
     ids=range(9),
 )
-def test_a_line_of_json_lines_is_one_row(
-    name: str, text: str, rows: list[Any], warns: bool, said: Said
-) -> None:
+def test_a_line_of_json_lines_is_one_row(name: str, text: str, rows: list[Any], is_unclear: bool) -> None:
     Path(name).write_text(text)
-    assert rr.read_json(name).collect() == rows
-    assert ("lines=True" in said()) == warns
+    if is_unclear:
+        with pytest.raises(rr.InputError, match="lines=True"):
+            rr.read_json(name)
+    assert rr.read_json(name, lines=False if is_unclear else None).collect() == rows
 
 
 def test_lines_of_arrays_beside_a_document_are_refused() -> None:
