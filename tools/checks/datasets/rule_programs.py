@@ -281,6 +281,7 @@ class Program(Chain):
             picked = sorted(both.dataset.distinct(key).collect(), key=key)
             is_possible = list(map(key, picked)) == sorted(set(map(key, both.rows)))
         else:
+            both.dataset._node.sorting = None  # any rows will do, also if a shuffle has undone a sort
             picked = both.dataset.take(2) if verb == "take" else both.dataset.limit(2).collect()
             is_possible = len(picked) == len(both.rows[:2])
         self.answer = repr(picked)

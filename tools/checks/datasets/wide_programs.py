@@ -125,6 +125,7 @@ def _program(seed: int, steps: list[str], *, is_quick: bool) -> object:
         steps.append(name)
         rows = _VERBS[name](rows, lambda: _pairs(random, steps, KEYS, is_quick=is_quick))
     steps.append(random.choice(list(_ACTIONS)))
+    rows._node.sorting = None  # `take` is to see the order of a shuffle, also behind a sort
     return _ACTIONS[steps[-1]](rows)
 
 

@@ -95,7 +95,7 @@ def test_a_kept_step_joins_its_spills_since_its_runs_are_compared(
     assert [name for name in temporary_files if "map-" in name]
 
 
-def test_a_subclass_of_str_is_grouped_as_its_text_whatever_it_equals() -> None:
+def test_a_subclass_of_str_with_its_own_equality_is_no_key() -> None:
     class Caseless(str):
         def __hash__(self) -> int:
             return hash(self.lower())
@@ -103,9 +103,8 @@ def test_a_subclass_of_str_is_grouped_as_its_text_whatever_it_equals() -> None:
         def __eq__(self, other: object) -> bool:
             return self.lower() == str(other).lower()
 
-    groups = Groups()
-    groups.add_pairs(iter([(Caseless("A"), 1), (Caseless("a"), 2), (Caseless("A"), 3)]))
-    assert groups.take_in_key_order() == (["A", "a"], [[1, 3], [2]])
+    with pytest.raises(JobError, match="the Caseless 'A' cannot be a key"):
+        Groups().add_pairs(iter([(Caseless("A"), 1), (Caseless("a"), 2)]))
 
 
 def test_small_rounds_share_a_block_until_it_is_full_or_their_columns_change(tmp_path: Path) -> None:
