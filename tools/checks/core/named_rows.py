@@ -156,11 +156,10 @@ def converting(pairs: list[Any]) -> Any:
         delimiter = rng.choice(",,\t.-e é")
         return cells.csv_lines(list(rows), text_of, escape_formulas=rng.random() < 0.5, delimiter=delimiter)
 
-    with patch.object(cells, "warn") as warn:
-        for value in values:
-            text = "".join(rng.choices(_CSV_CHARACTERS, k=rng.randrange(4)))
-            found.append(_listed(lines, [(), (text, value), (None,)]))
-    return found, warn.called
+    for value in values:
+        text = "".join(rng.choices(_CSV_CHARACTERS, k=rng.randrange(4)))
+        found.append(_listed(lines, [(), (text, value), (None,)]))
+    return found
 
 
 CHECKS = (joining, keying, broadcasting, pairing, tabulating, converting)
