@@ -7,7 +7,7 @@ those for which the user has agreed to pay.
 
 Programs without a cache import this module too.
 
-Shell: has inputs sampled.
+Pure: only the finders touch files.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ Each reason is a `Remark`, and is shown as one line with a count and an example.
 A name in a directory that begins with a dot is hidden, and so is bookkeeping. Any other one with an
 underscore may be data, as a camera's `_DSC0001.JPG` is, or be set aside, as `_old` is. The user decides.
 
-Shell: takes its way to show names from `names`.
+Pure.
 """
 
 from __future__ import annotations

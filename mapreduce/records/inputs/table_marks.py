@@ -3,7 +3,7 @@
 `mapreduce.records.readers.lake_tables` says why that matters. It looks at this machine's files and at URLs
 itself. The files of the ring and of peers are examined where they are listed, and get a remark.
 
-Shell: takes its way to show names from `names`.
+Shell: has files looked for.
 """
 
 from __future__ import annotations

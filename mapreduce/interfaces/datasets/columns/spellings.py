@@ -2,7 +2,7 @@
 
 Two spellings in one object are two fields.
 
-Pure.
+Shell: takes its samples from `known`.
 """
 
 from __future__ import annotations

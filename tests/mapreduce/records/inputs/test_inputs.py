@@ -122,7 +122,7 @@ def test_standard_input_is_the_file_it_was_copied_to(tmp_path: Path) -> None:
 def remarks_on(*inputs: str, hidden: bool = False) -> tuple[list[str], dict[str, int]]:
     remarks = Remarks()
     found = [source.name for source in expand(inputs, hidden=hidden, remarks=remarks)]
-    assert len(remarks.lines()) == len(remarks.counts)
+    assert len(remarks.lines()) == len(remarks.counts.keys() - {Remark.UNDERSCORE})
     return found, remarks.report()
 
 
