@@ -84,7 +84,7 @@ def test_steps_pass_their_column_names_on(plain: bool) -> None:
 
 def test_python_values_keep_their_types() -> None:
     records = [("a", 2**70), ("a", 1), (("b", 1), 1), (("b", 1), 0.5), (1, 1), (1.0, 2)]
-    expected = repr([(1, 1), (1.0, 2), ("a", 2**70 + 1), (("b", 1), 1.5)])
+    expected = repr([(1, 3), ("a", 2**70 + 1), (("b", 1), 1.5)])
     assert repr(pairs(steps.sum("value", "key"), records=records)) == expected
     assert repr(pairs(Job(lambda pair: [pair]).then(steps.sum("value", "key")), records=records)) == expected
 

@@ -158,6 +158,10 @@ def joined(
     if left is None or right is None:
         return None
     types = {name: left.type_of(name) for name in on} | dict(left.types)
+    if how in ("right", "outer"):  # its key may be another kind of number
+        types |= _merged(
+            [*((name, types[name]) for name in on), *zip(on, map(right.type_of, right_on), strict=True)]
+        )
     for name, kind in right.types.items():
         if name not in right_on:
             while name in types:

@@ -100,7 +100,7 @@ def test_all_partitions_get_the_common_schema_of_all_splits() -> None:
 
 
 @pytest.mark.parametrize("split_bytes", [2, 100])
-@pytest.mark.parametrize("other", [{"k": [1.0]}, {"k": ["1"]}, {"k": [2], "v": [b"x"]}])
+@pytest.mark.parametrize("other", [{"k": [b"1"]}, {"k": ["1"]}, {"k": [2], "v": [b"x"]}])
 def test_types_that_do_not_mix_are_refused_for_any_split_size(other: Any, split_bytes: int) -> None:
     with pytest.raises(BadValue, match="give it one type"):
         parts(**giving(pa.table({"k": [1], "v": ["x"]}), pa.table(other)), split_bytes=split_bytes)

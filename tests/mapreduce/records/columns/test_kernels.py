@@ -15,7 +15,7 @@ from mapreduce.records.columns.arrays import resized, taken
 from mapreduce.records.columns.conversion import keys_of, rows_of
 from mapreduce.records.columns.encoding import encoded_table
 from mapreduce.records.columns.hashing import partitions_of
-from mapreduce.records.columns.ordering import group, sort
+from mapreduce.records.columns.ordering import group, sort, with_one_zero
 from mapreduce.records.columns.shuffle import divided
 from mapreduce.records.outputs.formats import encoded
 from mapreduce.records.values.keys import Partitions, order_key
@@ -30,9 +30,10 @@ MANY = settings(ALWAYS_THE_SAME, max_examples=4 * ALWAYS_THE_SAME.max_examples)
 def test_rows_are_sorted_grouped_and_partitioned_as_pairs_are(table: pa.Table) -> None:
     for key in (("a",), ("a", "b")):
         keys = list(map(order_key, keys_of(table, key)))
-        found = sort(table, key)
+        compared = with_one_zero(table, key)
+        found = sort(compared, key)
         assert found.order.tolist() == sorted(range(len(keys)), key=keys.__getitem__)
-        ids, rows = group(table, key)
+        ids, rows = group(compared, key)
         assert len(rows) == found.is_first.sum() == len(set(keys))
         assert [keys[row] for row in rows[ids]] == keys
         for partition, part in enumerate(divided(table, partitions_of(table, key, 5), 5)):
