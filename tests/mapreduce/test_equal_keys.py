@@ -28,7 +28,7 @@ from mapreduce.records import compiled
 from mapreduce.records.columns.hashing import partitions_of
 from mapreduce.records.shuffle.large_partitions import KeyRange
 from mapreduce.records.shuffle.passing import sorted_pairs
-from mapreduce.records.values.keys import Partitions, normal_key, order_key
+from mapreduce.records.values.keys import Partitions, in_key_order, normal_key, order_key
 from mapreduce.steps.number_keys import equals_in
 from tests.mapreduce.map_task import NONE, Map
 from tests.mapreduce.records.columns.tables import little_memory, unchanged
@@ -232,6 +232,16 @@ def test_tables_with_unlike_numbers_group_and_sort_as_a_dict_does(kinds: Any) ->
     assert [row["at"] for row in found] == [at for _, positions in groups for at in positions]
     found = run(steps.count("k", **options))
     assert sorted((row["k"], row["count"]) for row in found) == [(key, len(ats)) for key, ats in groups]
+
+
+def test_neighbouring_numbers_of_any_size_sort_by_value() -> None:
+    middles = [
+        sign * (2**bits + more) for sign in (1, -1) for bits in range(63) for more in (0, 2**bits // 3)
+    ]
+    integers = [middle + step for middle in middles for step in (1, 0, -1)]
+    floats = [math.nextafter(number, end) for number in integers for end in (math.inf, number, -math.inf)]
+    for keys in (floats + integers, [(number, -at) for at, number in enumerate(floats + integers)]):
+        assert repr(in_key_order(list(keys), list(keys), distinct=False)[0]) == repr(sorted(keys))
 
 
 def test_a_sort_that_spills_leaves_each_pair_its_own_key() -> None:

@@ -55,11 +55,18 @@ static Outcome put_atom_image(Buffer *buffer, PyObject *key) {
     return put_tagged(buffer, 0, place.low, 8);
 }
 
-/* A number is the largest float that is not above it, and from 2^53 on the rest, which is below 1024. */
+/* A number is the largest float that is not above it, and from 2^53 on the rest, which is below 1024.
+ * One byte replaces the float's last three if they are all 0 or all 0xFF, so that usual integers fit in a head. */
 static inline Outcome put_number_image(Buffer *buffer, double below, unsigned rest) {
     uint64_t bits = 0; /* also of -0.0 */
     if (below != 0) memcpy(&bits, &below, sizeof bits);
-    TRY(put_tagged(buffer, RANK_NUMBER, bits & SIGN_BIT ? ~bits : bits | SIGN_BIT, 8));
+    bits = bits & SIGN_BIT ? ~bits : bits | SIGN_BIT;
+    uint64_t first = bits >> 24, last = bits & 0xFFFFFF;
+    if (last == 0 || last == 0xFFFFFF) TRY(put_tagged(buffer, RANK_NUMBER, first << 8 | (last ? 2 : 0), 6));
+    else {
+        TRY(put_tagged(buffer, RANK_NUMBER, first, 5));
+        TRY(put_tagged(buffer, 1, last, 3));
+    }
     return fabs(below) < 0x1p53 ? DONE : put_tagged(buffer, rest >> 8, rest & 0xFF, 1);
 }
 

@@ -19,6 +19,7 @@ that msgpack does not know is encoded as its `order_key`.
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, time, timedelta, timezone
@@ -253,26 +254,26 @@ def _has_64_bits(number: Any) -> bool:
 def mark_key(key: Any) -> Any:
     """Say how msgpack shall carry a part of a key, so that equal keys have equal bytes."""
     order = order_key(key)
-    if order[0] == _RANK[int]:
-        return _mark_number(order[1])
-    return msgpack.ExtType(_EXT_ORDER, pack_marked(order))
+    if order[0] != _RANK[int]:
+        return msgpack.ExtType(_EXT_ORDER, pack_marked(order))
+    number = order[1]
+    return _mark_long_integer(number) if type(number) is int else _mark_decimal(number)
 
 
-def _mark_number(number: Any) -> Any:
-    """Return the form of a Decimal, or of an integer beyond 64 bits."""
-    from decimal import Decimal
+def _mark_long_integer(number: int) -> Any:
+    is_float = abs(number) <= sys.float_info.max and float(number) == number
+    return float(number) if is_float else mark(number)
 
+
+def _mark_decimal(number: Any) -> Any:
+    is_short = number.is_finite() and (number.adjusted() < _MAX_INTEGER_DIGITS or not number)
+    if is_short and number == (whole := int(number)):
+        return whole if _has_64_bits(whole) else _mark_long_integer(whole)
+    if number.from_float(near := float(number)) == number:
+        return near
     from mapreduce.records.values.special_keys import without_zeros
 
-    exact = Decimal(number)
-    is_whole = exact.is_finite() and exact == exact.to_integral_value()
-    if is_whole and _has_64_bits(exact):
-        return int(exact)
-    if Decimal.from_float(near := float(exact)) == exact:
-        return near
-    if is_whole and exact.adjusted() < _MAX_INTEGER_DIGITS:
-        return mark(int(exact))
-    return msgpack.ExtType(_EXT_ORDER, pack_marked((_DECIMAL_MARK, without_zeros(exact))))
+    return msgpack.ExtType(_EXT_ORDER, pack_marked((_DECIMAL_MARK, without_zeros(number))))
 
 
 class Partitions:
