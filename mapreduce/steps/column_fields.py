@@ -13,8 +13,12 @@ from pyarrow import types
 
 from mapreduce.records.columns.arrays import array_of, compute, contiguous, flags, is_valid, nulled, with_gaps
 from mapreduce.records.columns.text_to_tables import converted_fields
+from mapreduce.records.readers.dates import DATE_GAPS
 from mapreduce.records.readers.field_types import Rounded, UndeclaredFloat, exact_float, rounded
 from mapreduce.steps.csv_fields import BLANK, FORMATTED, NUMBER, PADDED, CsvFields, formatted, padded
+
+# Of each table, so many texts show whether a compared column holds dates.
+CHECKED_FIELDS = 1_000
 
 
 def with_csv_types(table: pa.Table, fields: CsvFields) -> pa.Table:
@@ -50,6 +54,10 @@ def _typed(name: str, texts: pa.Array, fields: CsvFields) -> Any:
         raise padded(name, filled[is_padded.argmax()].as_py())
     for at in (is_number.argmax(), is_number.argmin()):
         fields.see(name, filled[at].as_py(), is_number=bool(is_number[at]))
+    if name in fields.compared and not is_number[0]:
+        gaps = filled.filter(compute().is_in(filled, pa.array(sorted(DATE_GAPS))))
+        for text in (*filled.slice(0, CHECKED_FIELDS).unique().to_pylist(), *gaps.slice(0, 1).to_pylist()):
+            fields.see_compared(name, text)
     if is_number[0]:
         try:
             filled = converted_fields(filled, UndeclaredFloat)

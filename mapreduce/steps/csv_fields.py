@@ -4,13 +4,14 @@ Such fields are strings. These things set them apart from strings that have that
 
 * In the column of `sum`, `min`, `max`, `mean` or `top`, numbers are floats and a blank field is null.
   Where the field itself may be the result, digits with a leading zero are refused: a float would drop it.
+* In the column of `min`, `max` or `top`, dates must have the order of their text, and no words for a gap.
 * In the column of `count`, a blank field is null too.
 * In the key of a join, an empty field matches nothing, as null does.
 * A column may be named with other case, spaces or underscores than in the header.
 
 Which columns hold such fields follows from the job alone, so all tasks agree. User code may rename columns.
 Behind it, every column counts unless the reader declares that name. The columns `key` and `value` of a pair
-are taken for text if the reader declares any text; numbers in them get a warning.
+are taken for text if the reader declares any text; to compare numbers in them fails.
 
 Shell: looks at readers, which open files.
 """
@@ -27,11 +28,12 @@ from mapreduce.job import identity
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import Names, Row
+from mapreduce.records.readers.dates import DATE_GAPS, has_year_first, looks_like_date, may_be_date
+from mapreduce.records.readers.field_samples import shape_of
 from mapreduce.records.readers.field_types import Rounded, exact_float, rounded
 from mapreduce.records.readers.rows import columns_like
 from mapreduce.records.values.columns import short_repr
 from mapreduce.steps.operations import Aggregate, CountDistinct, Join, Operation
-from mapreduce.system.warning_lines import warn
 
 # Python's `re` and Arrow's RE2 both read these patterns.
 BLANK = r"[ \t]*"
@@ -42,6 +44,8 @@ PADDED = rf"{BLANK}0[0-9]+{BLANK}"
 _is_blank, _is_number, _is_formatted, _is_padded = (
     re.compile(one).fullmatch for one in (BLANK, NUMBER, FORMATTED, PADDED)
 )
+# So many shapes of a column of text show whether it holds dates.
+MAX_SHAPES = 32
 
 
 class CsvFields:
@@ -82,6 +86,7 @@ class CsvFields:
         self.blank_keys = tuple(untyped) if isinstance(operation, Join) else ()
         if isinstance(operation, Join) and operation.right_key and self._is_from_csv:
             self.blank_keys = _untyped_keys(steps, step, operation)
+        self._shapes: dict[str, set[str]] = {}  # of the texts in each compared column
         self._examples: dict[tuple[str, bool], str] = {}
 
     def spelled(self, names: Collection[str]) -> Names:
@@ -113,12 +118,36 @@ class CsvFields:
             )
 
     def doubt(self, column: str, values: Iterable[Any]) -> None:
-        """Warn if any value of a doubtful column looks like a number."""
+        """Raise `BadValue` if any value of a doubtful column looks like a number."""
         if any(type(value) is str and _is_number(value) and not _is_padded(value) for value in values):
-            warn(
-                f"column {column!r} is compared as text, so '900' is greater than '10000': for numbers, "
-                "name their column in the reader's types=; for text, give it columns= and all their types="
+            raise BadValue(
+                f"column {column!r} would be compared as text, so that '900' is greater than '10000': for "
+                "numbers, name their column in the reader's types=; for text, give it columns= and all their "
+                "types="
             )
+
+    def see_compared(self, column: str, text: str) -> None:
+        """Note a field of a compared column that is no number.
+
+        Raises:
+            BadValue: it is a date, or stands among dates, and text has another order.
+        """
+        shapes = self._shapes.setdefault(column, set())
+        shape = shape_of(text)
+        if shape in shapes or (len(shapes) >= MAX_SHAPES and text not in DATE_GAPS):
+            return
+        shapes.add(shape)
+        if may_be_date(text) and not has_year_first(text):
+            problem = f"dates such as {short_repr(text)}; convert them in a mapper"
+        elif (
+            (gaps := DATE_GAPS & shapes)
+            and all(map(looks_like_date, shapes - gaps))
+            and len(gaps) < len(shapes)
+        ):
+            problem = f"dates and {min(gaps)!r}; name that in the reader's nulls="
+        else:
+            return
+        raise BadValue(f"column {column!r} holds {problem}, or declare text with types={{{column!r}: str}}")
 
     def prepared(self, names: Names | None, rows: list[Row]) -> tuple[Names | None, list[Row]]:
         """Return column names and rows as the step is to see them; the given rows stay unchanged."""
@@ -143,6 +172,8 @@ class CsvFields:
             raise formatted(column, text)
         if column in self.compared and _is_padded(text):
             raise padded(column, text)
+        if column in self.compared and not is_number:
+            self.see_compared(column, text)
         if (column, is_number) not in self._examples:
             self.see(column, text, is_number=is_number)
         try:

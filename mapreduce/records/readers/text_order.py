@@ -14,6 +14,8 @@ gaps, or numbers of JSON, and the sample is not all rows   `Unseen`
 =========================================================  ===========
 
 Tasks hold every field to that order, because a later row may contradict the sample.
+
+Shell: builds on the order of keys, which may warn.
 """
 
 from __future__ import annotations

@@ -35,26 +35,42 @@ def test_a_key_that_a_result_turns_into_numbers_is_refused(path):
     assert read(path, Csv()).map(lambda _: {"code": 7}).aggregate(summed, by="code").count() == 1
 
 
-def test_numbers_that_are_compared_as_text_for_another_declared_column_get_a_warning(path, capsys):
+def test_numbers_are_not_compared_as_text_because_another_column_is_declared(path):
     def largest(**options):
         pairs = read(path, Csv(**options)).map(lambda row: (row["code"], row["amount"]))
-        pairs.aggregate({"max": ("max", "value")}).collect()
-        return capsys.readouterr().err
+        return pairs.max("value")
 
-    assert not largest(columns=["code", "amount"], types={"code": str, "amount": str})
-    assert "'value' is compared as text" in largest(types={"code": str})
+    assert largest(columns=["code", "amount"], types={"code": str, "amount": str}) == "900"
+    with pytest.raises(JobError, match="'value' would be compared as text"):
+        largest(types={"code": str})
 
 
 @pytest.mark.parametrize("on_tables", [False, True])
-def test_digits_that_top_compares_as_text_get_a_warning_wherever_they_stand(path, capsys, on_tables):
+@pytest.mark.parametrize(
+    ("days", "problem"), [("31/01/2026 05/12/2026", "dates such as"), ("NA 2026-01-05", "dates and 'NA'")]
+)
+def test_dates_are_not_compared_if_their_text_has_another_order(path, on_tables, days, problem):
+    def latest(text):
+        Path(path).write_text("day\n" + text.replace(" ", "\n"))
+        rows = read(path, Csv())
+        return (rows.map_tables(lambda table: table) if on_tables else rows.map(dict)).max("day")
+
+    assert latest("2026-01-05 2026-02-01") == "2026-02-01"
+    assert latest("NA DE") == "NA"
+    with pytest.raises(JobError, match=problem):
+        latest(days)
+
+
+@pytest.mark.parametrize("on_tables", [False, True])
+def test_digits_that_top_would_compare_as_text_fail_wherever_they_stand(path, on_tables):
     Path(path).write_text("code,amount\na,09\nb,-\nc,900\nd,-\ne,10000\n")
     rows = read(path, Csv(types={"code": str}))
     if on_tables:
         renamed = rows.map_tables(lambda table: pa.table(table).rename_columns(["code", "value"]))
     else:
         renamed = rows.map(lambda row: {"code": row["code"], "value": row["amount"]})
-    assert renamed.top(1, "value").collect() == [{"code": "c", "value": "900"}]
-    assert "'value' is compared as text" in capsys.readouterr().err
+    with pytest.raises(JobError, match="'value' would be compared as text"):
+        renamed.top(1, "value").collect()
 
 
 def test_a_key_that_is_a_date_in_one_file_and_midnight_in_another_gets_a_warning(path, capsys):

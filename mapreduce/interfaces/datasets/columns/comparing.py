@@ -27,6 +27,7 @@ from mapreduce.records.values.columns import short_repr
 __all__ = ["Checked", "Comparison", "SortKey", "WithKeys", "WithoutKeys", "key_column"]
 
 _KEY_PREFIX = "#key of "
+_AS_ONES = bytes.maketrans(b"0123456789", b"1" * 10)
 
 
 @dataclass(eq=False, slots=True)
@@ -124,18 +125,35 @@ class Comparison:
         """Like `key`, for a column of Arrow. Each different field is looked at once."""
         import pyarrow as pa
 
-        from mapreduce.records.columns.arrays import compute, contiguous
+        from mapreduce.records.columns.arrays import contiguous
 
-        if not (pa.types.is_string(column.type) or pa.types.is_large_string(column.type)):
-            if not (self.is_as_read and self.has_keys):
-                return column
-        elif isinstance(self.order, AsText) and self.is_as_read:
-            fits = compute().match_substring_regex(column, rf"\A(?:{self.order.pattern})\z")
-            if compute().all(fits, min_count=0).as_py():
-                return column
+        is_text = pa.types.is_string(column.type) or pa.types.is_large_string(column.type)
+        if not (is_text or (self.is_as_read and self.has_keys)):
+            return column
+        if self.is_as_read and isinstance(self.order, AsText) and _all_match(column, self.order.pattern):
+            return column
         encoded = contiguous(column).dictionary_encode()
         keys = [self.key(one) for one in encoded.dictionary.to_pylist()]
         return pa.array(keys, pa.string()).take(encoded.indices) if self.has_keys else column
+
+
+def _all_match(texts: Any, pattern: str) -> bool:
+    """Most columns have one shape, which is five times as quick to see."""
+    import numpy as np
+
+    from mapreduce.records.columns.arrays import bytes_of, compute
+
+    offsets, data = bytes_of(texts)
+    count = len(texts) - texts.null_count
+    width = len(data) // max(1, count)
+    shapes = data.tobytes().translate(_AS_ONES)
+    first = shapes[:width]
+    is_one_shape = np.count_nonzero(np.diff(offsets) == width) == count and shapes == first * count
+    if is_one_shape and re.fullmatch(pattern, first.decode(errors="replace")):
+        return True
+    return bool(
+        compute().all(compute().match_substring_regex(texts, rf"\A(?:{pattern})\z"), min_count=0).as_py()
+    )
 
 
 def key_column(column: str) -> str:

@@ -1,4 +1,7 @@
-"""Settles how each column of CSV is read, once its sample is complete: its type, its separators, its gaps."""
+"""Settles how each column of CSV is read, once its sample is complete: its type, its separators, its gaps.
+
+Shell: builds on the reader of CSV.
+"""
 
 from __future__ import annotations
 

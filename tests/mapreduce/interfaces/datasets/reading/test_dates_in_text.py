@@ -144,3 +144,13 @@ def test_ambiguous_dates_fail_behind_a_function_unless_it_converts_them() -> Non
     parsed = rows.map(lambda row: {"day": datetime.strptime(row["day"], "%d/%m/%Y").date()})
     assert parsed.max("day") == date(2026, 2, 1)
     assert parsed.map(lambda row: {"day": str(row["day"])}).max("day") == "2026-02-01"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["csv", "jsonl"])
+def test_peers_sample_the_dates_of_files_on_the_ring(shared_ring: Any, form: str) -> None:
+    days(form, *DAYS, "NA")
+    shared_ring.put(f"a.{form}", f"days.{form}")
+    with rr.session(on=shared_ring):
+        rows = (rr.read_csv if form == "csv" else rr.read_json)(f"ring:days.{form}")
+        assert [row["day"] for row in rows.sort("day")] == [None, DAYS[2], DAYS[0], DAYS[1]]
