@@ -86,7 +86,6 @@ def test_a_later_misfit_is_refused_with_its_line_and_a_remedy(early: str, late: 
         ("Sales\n\n" + CLEAN, "utf-8", {"skip_lines": 2}, "skip_lines"),
         ("Sales,,\n" + CLEAN, "utf-16", {"skip_lines": 1}, "skip_lines"),
         ("Sales,May,EUR\n" + CLEAN, "utf-8-sig", {"skip_lines": 1}, "skip_lines"),
-        ("sep=;\n" + GERMAN, "utf-8", {"decimal": ",", "thousands": "."}, "decimal=','"),
     ],
 )
 def test_another_dialect_is_named_and_its_option_gives_the_clean_rows(
@@ -103,10 +102,15 @@ def test_another_dialect_is_named_and_its_option_gives_the_clean_rows(
     assert cause in message
 
 
-def test_decimal_commas_leave_text_alone_and_a_point_is_no_decimal_beside_them(said: Any) -> None:
+def test_a_german_export_gives_the_clean_rows() -> None:
+    assert rows_of(rr.read_csv(saved("sep=;\n" + GERMAN))) == rows_of(rr.read_csv(saved(CLEAN)))
+
+
+def test_decimal_commas_leave_text_alone_and_a_point_is_no_decimal_beside_them() -> None:
     path = saved("tags;n\n1,2;1.234\nred;5\n")
     assert rows_of(rr.read_csv(path, delimiter=";", decimal=","))[0] == {"tags": "1,2", "n": "1.234"}
-    assert "thousands='.'" in said()
+    with pytest.raises(rr.JobDefinitionError, match="thousands="):
+        rr.read_csv(path, delimiter=";", decimal=",").sum("n")
 
 
 def test_a_column_that_some_files_lack_is_null_there() -> None:

@@ -25,7 +25,9 @@ def test_a_slice_converts_only_its_own_rows(start, stop, monkeypatch):
     converted = []
     selected = SelectedBatch._selected
     monkeypatch.setattr(
-        SelectedBatch, "_selected", lambda self, row: converted.append(int(row["n"])) or selected(self, row)
+        SelectedBatch,
+        "_selected",
+        lambda self, row, at: converted.append(int(row["n"])) or selected(self, row, at),
     )
     assert [row["n"] for row in rows_of("012345678", start, stop)] == converted == [*range(9)][start:stop]
 
