@@ -74,6 +74,12 @@ class HeaderError(Exception):
         self.line = line
 
 
+def separator_in(line: str) -> str | None:
+    """Return the delimiter that a line names, if it is Excel's line for that."""
+    found = _SEPARATOR.fullmatch(line)
+    return found[1] if found else None
+
+
 def names_separator(head: bytes) -> bool:
     """Tell whether a file begins with Excel's line for the delimiter."""
     line = re.split(rb"[\r\n]", head.removeprefix(b"\xef\xbb\xbf")[:100], maxsplit=1)[0]

@@ -215,6 +215,11 @@ class ColumnSample:
         return narrowest(self._kinds)
 
     @property
+    def has_commas_in_numbers(self) -> bool:
+        """Whether it begins with numbers, and some field has a comma."""
+        return self.fields.has_any(",") and all(map(looks_like_number, self.fields.first))
+
+    @property
     def holds_dates(self) -> bool:
         """Whether all fields are dates, times or gaps."""
         return self.kind is str and self.fields.holds_dates

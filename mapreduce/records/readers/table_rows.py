@@ -330,6 +330,7 @@ class RowBatch(Batch):
         self.parsed = parsed
         self.lines = chunk.lines
         self.columns = parser.beginning.columns
+        self.delimiter = parser.beginning.delimiter
 
     @property
     def records(self) -> list[Any]:

@@ -53,6 +53,7 @@ from mapreduce.records.readers import Csv
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.field_samples import FieldSample
 from mapreduce.records.readers.folders import folder_columns
+from mapreduce.records.readers.headers import separator_in
 from mapreduce.records.readers.inference import ColumnSample
 from mapreduce.records.readers.rows import plain_name
 from mapreduce.records.readers.table_rows import RowBatch
@@ -201,6 +202,7 @@ class _TableSample:
     def __init__(self, reader: Csv, *, is_guess: bool) -> None:
         self._reader = reader
         self._is_guess = is_guess
+        self._delimiter = reader.delimiter  # unless a first line names another
         self._columns: dict[str, ColumnSample] = {}
         self._spellings = _Spellings()
         self._folder_columns: dict[str, str] = {}
@@ -284,6 +286,7 @@ class _TableSample:
             columns = columns or self._columns_of(batch.name, getattr(batch, "columns", ()))
             if isinstance(batch, RowBatch) and batch.parsed.lines > len(batch.parsed.rows):
                 self._has_long_rows = True
+            self._delimiter = getattr(batch, "delimiter", self._delimiter)
             good, bad = _good_and_bad(batch)
             if bad and is_strict:
                 raise bad[0]
@@ -312,6 +315,10 @@ class _TableSample:
             self._add_rows(self._columns_of(file_name, tuple(rows[0])), rows)
             self._note_totals(file_name, rows)
             self._is_whole = self._is_whole and len(rows) < ROWS_PER_FILE_ON_PEERS
+        if self._delimiter == "," and any(column.has_commas_in_numbers for column in self._columns.values()):
+            # Rows do not show a line such as `sep=;`, behind which those commas may be decimal.
+            for _, lines in first_rows_on_peers(session, paths, reader.lines(), may_skip=True):
+                self._delimiter = separator_in(lines[0]) or self._delimiter
 
     def _add_rows(self, columns: Sequence[ColumnSample], rows: Sequence[dict[str, str]]) -> None:
         if not rows:
@@ -351,7 +358,11 @@ class _TableSample:
         names = _Spellings(tuple(reader.columns or declared)).of_header(header)
         columns = dict(zip(names, self._columns.values(), strict=True))
         readings = column_readings(
-            columns, reader, finds_separators=finds_separators, is_ours=self._is_ours, is_whole=self._is_whole
+            columns,
+            replace(reader, delimiter=self._delimiter),
+            finds_separators=finds_separators,
+            is_ours=self._is_ours,
+            is_whole=self._is_whole,
         )
         types = {}
         inferred: dict[str, ColumnSample] = {}

@@ -88,3 +88,15 @@ def test_a_declared_number_and_another_spelling_of_its_name_get_the_separators_t
     text = "id;Unit Price\n1;9,5\n2;1.000,25\n"
     assert read(text).sum("unit_price") == 1009.75
     assert read(text, types={"unit_price": Decimal}).sum("unit_price") == Decimal("1009.75")
+
+
+def test_a_first_line_that_names_the_delimiter_counts() -> None:
+    assert values(read("sep=;\nn;m\n1,250;9,5\n")) == [1.25]
+
+
+@pytest.mark.slow
+def test_peers_sample_the_separators_of_files_on_the_ring(shared_ring: Any) -> None:
+    read("sep=;\nn;m\n1,250;9,5\n")
+    shared_ring.put("a.csv", "named.csv")
+    with rr.session(on=shared_ring):
+        assert rr.read_csv("ring:named.csv").collect() == [{"n": 1.25, "m": 9.5}]
