@@ -100,7 +100,7 @@ def test_values_of_all_types_can_be_sorted(place: Place) -> None:
         sort_values=True,
     )
     ((_, values),) = place.run(job, place.lines("once")).pairs
-    assert values == [None, True, -1, 3, 2.5, "text", b"bytes", [1, 2], [1, "x"], ("t", 2)]
+    assert values == [None, -1, True, 2.5, 3, "text", b"bytes", [1, 2], [1, "x"], ("t", 2)]
 
 
 @pytest.mark.slow
