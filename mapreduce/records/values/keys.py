@@ -19,11 +19,11 @@ that msgpack does not know is encoded as its `order_key`.
 
 from __future__ import annotations
 
-import sys
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from datetime import date, datetime, time, timedelta, timezone
 from itertools import chain, repeat
+from math import inf, nextafter
 from operator import is_, itemgetter
 from typing import Any, NamedTuple
 
@@ -49,6 +49,7 @@ _ALWAYS_NORMAL = frozenset({str, bytes, int, bool, type(None)})
 _HASHED_AS_THEY_ARE = frozenset({str, bytes, int, type(None), date, datetime})
 # Python writes no longer integer as text, so none can be sent.
 _MAX_INTEGER_DIGITS = 4300
+_LARGEST_FLOAT = nextafter(inf, 0)
 
 
 def normal_key(key: Any) -> Any:
@@ -261,7 +262,7 @@ def mark_key(key: Any) -> Any:
 
 
 def _mark_long_integer(number: int) -> Any:
-    is_float = abs(number) <= sys.float_info.max and float(number) == number
+    is_float = abs(number) <= _LARGEST_FLOAT and float(number) == number
     return float(number) if is_float else mark(number)
 
 
