@@ -34,11 +34,7 @@ def aggregated(parent: Node, results: Results, by: Names, partitions: int | None
     if not counted:
         return _summary(parent, results, by, partitions)
     others = {name: how for name, how in results.items() if name not in counted}
-    # A result of an undeclared CSV column makes it numbers. If it is a key, all branches must agree on that.
-    of_keys = {f"#{name}": how for name, how in others.items() if isinstance(how, tuple) and how[-1] in by}
-    branches = [
-        _distinct_count(parent, name, column, by, of_keys, partitions) for name, column in counted.items()
-    ]
+    branches = [_distinct_count(parent, name, column, by, partitions) for name, column in counted.items()]
     if others:
         branches.append(_summary(parent, others, by, partitions))
     if len(branches) == 1:
@@ -78,12 +74,8 @@ def _distinct_columns(results: Results) -> dict[str, str]:
     return found
 
 
-def _distinct_count(
-    parent: Node, name: str, column: str, by: Names, of_keys: Results, partitions: int | None
-) -> Node:
-    values = _summary(
-        parent, of_keys or {"#rows": "count"}, by if column in by else (*by, column), partitions
-    )
+def _distinct_count(parent: Node, name: str, column: str, by: Names, partitions: int | None) -> Node:
+    values = _summary(parent, {"#rows": "count"}, by if column in by else (*by, column), partitions)
     return _summary(values, {name: ("count", column)}, by, partitions, reads_summaries=True)
 
 

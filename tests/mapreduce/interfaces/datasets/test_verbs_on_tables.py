@@ -210,7 +210,9 @@ def test_a_distinct_count_skips_null_and_stands_among_other_results(visits: Any)
 def test_a_distinct_count_has_the_groups_of_the_other_results() -> None:
     Path("in.csv").write_text("size,user\n7,a\n7,b\n")
     results = {"users": ("count_distinct", "user"), "total": ("sum", "size")}
-    found = rr.read("in.csv", rr.Csv()).aggregate(results, by="size").collect()
+    with pytest.raises(rr.JobDefinitionError, match="column 'size' is a key"):
+        rr.read("in.csv", rr.Csv()).aggregate(results, by="size").collect()
+    found = rr.read("in.csv", rr.Csv(types={"size": int})).aggregate(results, by="size").collect()
     assert found == [{"size": 7, "users": 2, "total": 14}]
 
 
