@@ -160,6 +160,7 @@ class Chain:
         choices += [
             (how, n) for n, kind in rows.columns.items() if kind in _ADDABLE for how in ("sum", "mean")
         ]
+        spare = {*spare, *_undeclared_keys(rows, by)}
         choices = [(how, name) for how, name in choices if how == "count" or name not in spare]
         prefix = f"r{len(self.calls)}_"
         results = {f"{prefix}{n}": self.random.choice(choices) for n in range(self.random.randint(1, 3))}
@@ -191,6 +192,8 @@ class Chain:
     def _top(self, rows: Rows, by: list[str], **options: Any) -> Rows:
         has_no_ties = rows.has_unique and self.random.random() < 0.5
         column = UNIQUE if has_no_ties else self.random.choice(self._comparable(rows, options))
+        if column in _undeclared_keys(rows, by):
+            return self._aggregate(rows, by, **options)
         n, smallest = self.random.choice((1, 2, 9)), self.random.random() < 0.5
         name = self._add([rows], steps.top, n, column, by, smallest=smallest, **options)
         rows = _with_numbers(rows, [column])
@@ -218,6 +221,11 @@ class Chain:
         equal = [("l.{0} = r.{0}" + blank * (columns[one] in (DIGITS, WORDS))).format(one) for one in on]
         joined = f"({left.sql}) l {'full' if how == 'outer' else how} join ({right.sql}) r"
         return Rows(name, columns, f"select {', '.join(fields)} from {joined} on {' and '.join(equal)}")
+
+
+def _undeclared_keys(rows: Rows, by: list[str]) -> list[str]:
+    """Return the keys that a step refuses to take as numbers."""
+    return [name for name in by if rows.columns[name] is DIGITS]
 
 
 def _with_numbers(rows: Rows, numeric: list[str]) -> Rows:
