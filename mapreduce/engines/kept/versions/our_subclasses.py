@@ -115,7 +115,7 @@ def counted_values(value: Any) -> dict[Field[Any], Any]:
 
 def counted_pickle(value: Any) -> tuple[object, ...] | None:
     """Return what counts as the pickle of such an object; None for others, and if its class says how."""
-    kind = type(value)
+    kind: Any = type(value)
     own = [vars(one) for one in kind.__mro__ if is_own(module_of(one))]
     if not (own and _base(kind)) or any("__reduce_ex__" in one for one in own):
         return None
