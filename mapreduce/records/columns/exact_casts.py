@@ -65,8 +65,8 @@ def _are_equal(own: pa.Array, other: pa.Array) -> bool:
         )
     back = other.cast(own.type)
     if types.is_floating(own.type):  # `equals` takes NaN for different from itself
-        numbers = (one.to_numpy(zero_copy_only=False) for one in (own, back))
-        return np.array_equal(*numbers, equal_nan=True)
+        before, after = (one.to_numpy(zero_copy_only=False) for one in (own, back))
+        return np.array_equal(before, after, equal_nan=True)
     return bool(own.equals(back))
 
 

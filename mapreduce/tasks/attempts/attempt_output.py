@@ -154,13 +154,18 @@ class AttemptOutput(AttemptInput):
     def _line_layout(self, gives: str) -> LineLayout | None:
         if self._step.uses_tables or self._step.only_measures:
             return None
-        return _LINE_LAYOUTS.get((gives, self._setup.out_format))
+        return _LINE_LAYOUTS.get((gives, self._line_format))
+
+    @property
+    def _line_format(self) -> str:
+        """The parts' style, without what only their publisher needs."""
+        out_format = self._setup.out_format or ""
+        return "lines" if out_format.startswith("lines+cells-") else out_format
 
     def _encoded(self, pairs: Iterable[Pair]) -> Iterator[bytes]:
         from mapreduce.records.outputs.formats import encoded
 
-        assert self._setup.out_format is not None
-        return encoded(self._setup.out_format, pairs)
+        return encoded(self._line_format, pairs)
 
     def _write_lines(self, pieces: Iterator[bytes], out_path: str) -> None:
         """Like `_write_part`, for pairs that are lines already."""

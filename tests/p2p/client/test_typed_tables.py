@@ -62,7 +62,8 @@ def test_a_job_records_its_formulas_and_refuses_line_breaks_only_in_parts(
             assert rr.read_csv(output).collect() == [{"key": "@shop", "value": 1}]
     with pytest.raises(JobError, match="line break"):
         job.run(records=["a\nb"], output="ring:broken", on=ring)
-    with job.run(records=["a\nb"], on=ring) as result:
+    with ring.submit(job, records=["a\nb"]) as handle:
+        result = handle.result()
         result.write_to(printed := io.BytesIO())
         assert printed.getvalue() == b"a\nb\t1\n"
         with pytest.raises(JobError, match="line break"):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import replace
+from typing import Any
 
 from mapreduce.interfaces.datasets.chain_outputs import Gives
 from mapreduce.interfaces.datasets.chains import PicklingReducer, Stage, TableChain
@@ -81,7 +82,7 @@ class LastSteps(FlowClosing):
             gives = _FOLDER_FORMS.get(style.format, "keyed")
             return self.own_step(flow) if flow.has_tables else self._as_parts(flow, gives), out_format
         if flow.stages and flow.stages[-1].call.method == "csv":
-            lines = flow.stages[-1].call.function
+            lines: Any = flow.stages[-1].call.function
             style = Style("lines", cell_delimiter=lines.delimiter if lines.escape_formulas else "")
             return self._mapped(flow, "rows"), str(style)
         if Style(out_format).dialect:
