@@ -45,7 +45,7 @@ class _Copier:
 
     def __init__(self) -> None:
         self._last: dict[int, tuple[object, dict[str, Any]]] = {}  # each with its attributes, by its id
-        self._quick_copier = cache(_quick_copier)
+        self._quick_copier: Callable[[Any], Any] = cache(_quick_copier)
 
     def __call__(self, row: Any) -> Any:
         kind = type(row)
@@ -74,7 +74,7 @@ class _Copier:
         return one, now
 
 
-def _quick_copier(kind: type) -> Callable[[Any], Any] | None:
+def _quick_copier(kind: Any) -> Callable[[Any], Any] | None:
     """Return a function that gives what `_copied` does for the usual rows of a type, and else None."""
     if _is_array(kind):
         return methodcaller("copy", "K")

@@ -77,8 +77,9 @@ def _twin_of(node: Node) -> Node | None:
             return None
         later.append(node)
         node = node.parents[0]
-    twin = build()
-    for one in reversed(later) if twin is not None else ():
+    if (twin := build()) is None:
+        return None
+    for one in reversed(later):
         twin = replace(one, parents=(twin, *one.parents[1:]))
     return twin
 
