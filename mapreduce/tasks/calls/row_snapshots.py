@@ -28,7 +28,7 @@ from __future__ import annotations
 import copyreg
 import sys
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Container, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import lru_cache
@@ -104,7 +104,7 @@ class RowSnapshot:
         row: It is the row itself, which may have changed since.
     """
 
-    __slots__ = ("_changing", "_has_cycle", "_noted", "has_unique_objects", "is_complete", "row")
+    __slots__ = ("_has_cycle", "_noted", "has_unique_objects", "is_complete", "row")
 
     def __init__(self, row: Any) -> None:
         self.row = row
@@ -129,10 +129,6 @@ class RowSnapshot:
         """The number of its mutable objects."""
         return len(self._noted)
 
-    def changed_ids(self) -> list[int]:
-        """Return the ids of the objects that hold something else by now."""
-        return [key for key, noted in self._noted.items() if not _is_as_before(noted)]
-
     def restore(self) -> bool:
         """Undo the row's changes in place, as far as possible. Return whether that was all of them."""
         changed = [noted for noted in self._noted.values() if not _is_as_before(noted)]
@@ -142,11 +138,10 @@ class RowSnapshot:
         """Return the row as it was: the row itself, unless only a copy can be that."""
         return self.row if self.restore() or not self.is_complete else self.copy()
 
-    def copy(self, changing: Container[int] = ()) -> Any:
-        """Return the row as it was. The objects with these ids count as changed, since they will be."""
+    def copy(self) -> Any:
+        """Return the row as it was."""
         if not self._noted:
             return self.row
-        self._changing = changing
         return self._copy_of(self.row, {})
 
     def _note(self, value: Any, above: tuple[int, ...], pickled: list[_Noted]) -> None:
@@ -232,7 +227,7 @@ class RowSnapshot:
     def _has_changed_within(self, first: _Noted) -> bool:
         within, seen = [first], {id(first[0])}
         for noted in within:
-            if id(noted[0]) in self._changing or not _is_as_before(noted):
+            if not _is_as_before(noted):
                 return True
             below = self._noted.keys() & map(id, _inner(noted))
             within += [self._noted[key] for key in below - seen]

@@ -12,13 +12,11 @@ from typing import NamedTuple
 
 from mapreduce.tasks.calls.call_costs import (
     CHECK_EVERY_S,
-    COST_FRACTION,
     SLOW_ROW_S,
-    VALUE_COST_S,
 )
 from mapreduce.tasks.division.own_time import Stalls
 
-__all__ = ["COST_FRACTION", "VALUE_COST_S", "Pace"]
+__all__ = ["Pace"]
 
 
 class _Check(NamedTuple):

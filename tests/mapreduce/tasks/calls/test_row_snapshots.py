@@ -88,9 +88,7 @@ def test_a_changed_row_is_copied_and_restored_as_it_was(kind, is_nested):
     part = make()
     row = ("key", {"part": part}) if is_nested else part
     before, snapshot = repr(row), RowSnapshot(row)
-    assert not snapshot.changed_ids()
     change(part)
-    assert snapshot.changed_ids()
     copy = snapshot.copy()
     assert (repr(copy), type(copy)) == (before, type(row))
     change(copy[1]["part"] if is_nested else copy)
