@@ -1,8 +1,8 @@
 """Guards the verbs that hold several rows against a function that changes an object and gives it again.
 
-Each row is copied when it is given, as far as it consists of containers, NumPy arrays, dataclasses and
-namespaces. Any other object stays itself: it may be costly to copy, or be known by its identity. If such an
-object comes again in the next row with other attributes, the job fails.
+Each row is copied when it is given, as far as it consists of containers, arrays, pandas objects, tensors,
+dataclasses and namespaces. Any other object stays itself: it may be costly to copy, or be known by its
+identity. If such an object comes again in the next row with other attributes, the job fails.
 
 Shell: tells objects apart by their ids.
 """
@@ -29,6 +29,13 @@ __all__ = ["as_given"]
 
 MAX_DEPTH = 100  # what lies below it is not copied
 _are_atoms = ATOMS.issuperset
+# These classes are changed in place, which their attributes do not show. Each has its module and its copier.
+_ARRAYS: dict[str, tuple[str, Callable[[Any], Any]]] = {
+    "ndarray": ("numpy", methodcaller("copy", "K")),
+    "DataFrame": ("pandas", methodcaller("copy")),
+    "Series": ("pandas", methodcaller("copy")),
+    "Tensor": ("torch", methodcaller("clone")),
+}
 
 
 def as_given(rows: Iterator[Any]) -> Iterator[Any]:
@@ -76,8 +83,8 @@ class _Copier:
 
 def _quick_copier(kind: Any) -> Callable[[Any], Any] | None:
     """Return a function that gives what `_copied` does for the usual rows of a type, and else None."""
-    if _is_array(kind):
-        return methodcaller("copy", "K")
+    if (copier := _array_copier(kind)) is not None:
+        return copier
     if _is_record(kind) and not hasattr(kind, "__slots__") and kind.__new__ is object.__new__:
         return _flat_record
     return None
@@ -91,8 +98,9 @@ def _flat_record(record: Any) -> Any:
     return new
 
 
-def _is_array(kind: type) -> bool:
-    return kind is getattr(sys.modules.get("numpy"), "ndarray", None)
+def _array_copier(kind: type) -> Callable[[Any], Any] | None:
+    module, copier = _ARRAYS.get(kind.__name__, ("", None))
+    return copier if copier and kind is getattr(sys.modules.get(module), kind.__name__, None) else None
 
 
 def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
@@ -102,8 +110,8 @@ def _copied(value: Any, copies: dict[int, Any], depth: int) -> Any:
         return value
     if id(value) in copies:
         return copies[id(value)]
-    if _is_array(kind):
-        return copies.setdefault(id(value), value.copy("K"))
+    if (copier := _array_copier(kind)) is not None:
+        return copies.setdefault(id(value), copier(value))
     if kind is tuple or (isinstance(value, tuple) and hasattr(kind, "_make")):
         return tuple.__new__(kind, [_copied(item, copies, depth - 1) for item in value])
     if not (issubclass(kind, dict | list | deque | set | bytearray | SimpleNamespace) or _is_record(kind)):

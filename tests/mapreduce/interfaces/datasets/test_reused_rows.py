@@ -6,6 +6,7 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import numpy as np
+import pandas as pd
 import pytest
 import ringreduce as rr
 
@@ -39,6 +40,8 @@ KINDS = {
     "dataclass": (Record, lambda row: row.inner),
     "flat dataclass": (Flat, vars),
     "array": (lambda: np.zeros(1, [("score", int)]), lambda row: row),
+    "Series": (lambda: pd.Series({"score": 0}), lambda row: row),
+    "DataFrame": (lambda: [pd.DataFrame({"score": [0]})], lambda row: row[0]),
 }
 
 
