@@ -16,8 +16,8 @@ it has had all tries in a process that may be stale                NEW_PROCESS
 otherwise                                                          FAIL
 =================================================================  ============  =======================
 
-With a fallback, a status that refuses the row leaves it no try. There is no pause after a lasting status.
-`holds` says what a witness is, and when such a function gets a new process.
+With a fallback, a status that refuses the row leaves it no try. There is no pause after a lasting status or
+a witness. `holds` says what a witness is, and when such a function gets a new process.
 
 A process is *stale* if it holds a dead connection or the like. A new one would mend that, but where it
 repeats other calls, it is the last resort. That try is one more than `max_attempts`.
@@ -121,7 +121,7 @@ def decide(failure: Failure) -> Decision:
 
 def _with_fallback(failure: Failure, own_s: float, *, has_try: bool) -> Decision:
     if failure.is_witnessed:
-        return Decision(Then.RETRY if has_try else Then.FALL_BACK, failure.failures, own_s)
+        return Decision(Then.RETRY if has_try else Then.FALL_BACK, failure.failures)
     if failure.is_behind_held:
         return Decision(Then.HOLD, failure.failures)
     has_two_tries = has_try and failure.failures < failure.most - 1

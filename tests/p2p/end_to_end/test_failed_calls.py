@@ -71,7 +71,7 @@ def test_a_fallback_for_all_rows_fails_the_job_and_leaves_the_last_output(shared
     with rr.session(on=shared_ring):
         rr.items([1]).write(tmp_path / "out")
         rows = rr.items(range(ROWS)).map(lambda row: row / 0, fallback=lambda *_: None, max_attempts=1)
-        with pytest.raises(rr.TaskFailed, match="no row has worked.*ZeroDivisionError"):
+        with pytest.raises(rr.TaskFailed, match=r"no row has worked.*ZeroDivisionError"):
             rows.write(tmp_path / "out", overwrite=True)
         assert rr.read(tmp_path / "out").collect() == ["1"]
 

@@ -258,8 +258,8 @@ def test_two_functions_may_get_different_tables(told: Told) -> None:
     ("reader", "words"),
     [
         (rr.Text(), "the column 'value', not 'line'"),
-        (rr.Csv(types={"1": Decimal}), "decimals with their own places"),
-        (rr.Csv(types={"1": int}), ""),
+        (rr.Csv(header=True, types={"1": Decimal}), "decimals with their own places"),
+        (rr.Csv(header=True, types={"1": int}), ""),
     ],
 )
 def test_a_keep_that_changes_a_table_is_warned_of(told: Told, reader: Any, words: str) -> None:

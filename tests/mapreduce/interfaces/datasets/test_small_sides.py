@@ -85,9 +85,17 @@ def test_nothing_is_broadcast_where_order_or_calls_could_show() -> None:
         assert small_sides.NAME not in explained(rows)
 
 
-@pytest.mark.parametrize("odd", [{"v": 1}, {"k": 1, "name": "left"}, {"k": "1"}, {"k": 1.0}, {"k": True}])
+@pytest.mark.parametrize("odd", [{"v": 1}, {"k": 1, "name": "left"}, {"k": "1"}])
 def test_a_left_row_that_only_a_shuffle_can_judge_has_the_job_run_again(odd: dict[str, Any]) -> None:
     assert way_of(joined([*LEFT, odd], how="left").aggregate(TOTAL, "name")) == "again"
+
+
+@pytest.mark.parametrize("key", [1.0, True])
+def test_a_key_that_equals_an_integer_finds_its_row(key: object) -> None:
+    def totals(k: object) -> list[Any]:
+        return joined([*LEFT, {"k": k, "v": 100}], how="left").aggregate(TOTAL, "name").collect()
+
+    assert totals(key) == totals(1)
 
 
 def test_a_loop_over_the_rows_also_gets_the_second_run() -> None:

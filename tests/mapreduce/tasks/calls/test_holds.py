@@ -58,7 +58,7 @@ def test_a_status_that_refuses_the_row_saves_that_try(either):
 def test_the_rows_behind_a_held_one_fail_once_without_a_pause_and_keep_their_other_tries(service):
     assert service.fallen(items(12), among(3, 6), 500) == [3, 4, 5]
     assert service.called[3:13] == [3, 3, 4, 5, 6, 3, 4, 4, 5, 5]
-    assert sum(pause > 0 for pause in service.scene.pauses) == 3
+    assert sum(pause > 0 for pause in service.scene.pauses) == 1
 
 
 def test_an_outage_that_ends_before_the_check_gives_no_row_to_the_fallback(either):

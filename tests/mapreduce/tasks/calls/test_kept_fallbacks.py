@@ -20,6 +20,11 @@ with rr.session(workers=1):
 """
 
 
+@pytest.fixture(autouse=True)
+def short_pauses(monkeypatch):
+    monkeypatch.setenv("RINGREDUCE_WAIT_SCALE", "0.005")
+
+
 @pytest.mark.parametrize("options", ["", "threads=True"])
 def test_a_task_in_which_it_has_run_is_not_reused(tmp_path, options):
     for name in "ab":

@@ -13,7 +13,7 @@ TABLE = {
     "its last try needs a witness": ({"has_fallback": True, "failures": 4}, Then.HOLD, 4, 24),
     "a lasting status": ({"has_fallback": True, "failures": 4, "is_lasting": True}, Then.HOLD, 4, 0),
     "behind held rows": ({"has_fallback": True, "failures": 2, "is_behind_held": True}, Then.HOLD, 2, 0),
-    "a try behind a witness": ({**WITNESSED, "failures": 4, "is_behind_held": True}, Then.RETRY, 4, 24),
+    "a try behind a witness": ({**WITNESSED, "failures": 4, "is_behind_held": True}, Then.RETRY, 4, 0),
     "the last of them": ({**WITNESSED, "failures": 5}, Then.FALL_BACK, 5, 0),
     "a refusal": ({"wait_s": 7, "failures": 5, "is_slow": False}, Then.WAIT, 4, 7),
     "a refusal that cannot stay": ({"wait_s": 7, "is_slow": False, "can_stay": False}, Then.MAKE_AGAIN, 1, 7),
