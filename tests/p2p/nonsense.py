@@ -78,6 +78,8 @@ def _values(hint: Any, name: str = "") -> st.SearchStrategy[Any]:
     origin, inside = typing.get_origin(hint), typing.get_args(hint)
     if origin in (typing.Union, types.UnionType):
         return st.one_of(*(_values(option, name) for option in inside))
+    if origin is typing.Literal:
+        return st.sampled_from(inside)
     if origin is tuple and inside[-1] is Ellipsis:
         return st.lists(_values(inside[0], name), max_size=4).map(tuple)
     if origin is tuple:

@@ -145,10 +145,11 @@ def _finished(files: list[LocalFile], prefix: str) -> list[LocalFile]:
     around = {folder[: at + 1] for folder in folders for at, sign in enumerate(folder) if sign == "/"}
     for folder in sorted(around):
         if os.path.exists(folder + INCOMPLETE) and not os.path.exists(f"{folder}_SUCCESS"):
+            marks = [folder + name for name in (INCOMPLETE, "_temporary") if os.path.exists(folder + name)]
             raise InputError(
                 f"{shown(prefix + folder)}: is incomplete, and may mix old and new files: a command is "
                 "writing it, or was stopped; wait, or repeat that command. To read it as it is, remove "
-                f"{shown(folder + INCOMPLETE)}"
+                + " and ".join(map(shown, marks))
             )
     outputs = {f"{outer}/" for folder in folders for outer in outputs_around(folder[:-1])}
     for folder in sorted(folders | outputs):

@@ -24,7 +24,7 @@ from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
 from mapreduce.records.readers.rows import FirstArray, LookedUpRow, Row
-from mapreduce.tasks.caching.stored_names import module_as_stored
+from mapreduce.tasks.caching.stored_names import fields_as_stored, module_as_stored
 
 __all__ = ["KEY_BYTES", "row_key"]
 
@@ -147,7 +147,8 @@ def _record(value: Any) -> tuple[object, ...]:
     if is_dataclass(kind) and kind.__new__ is object.__new__:  # a base such as `list` would hold more
         state = _attributes(value)
         declared = {one.name: getattr(value, one.name) for one in fields(kind) if hasattr(value, one.name)}
-        return declared, {name: state[name] for name in sorted(state.keys() - declared.keys())}
+        others = {name: state[name] for name in sorted(state.keys() - declared.keys())}
+        return fields_as_stored(kind, declared), others
     raise _NoKey(f"an object of the class {kind.__qualname__}")
 
 

@@ -9,7 +9,18 @@ Readers, errors and the other public names are stored too. Enter them here when 
 
 from __future__ import annotations
 
-__all__ = ["STEP_FIELDS", "STORED_NAMES", "module_as_stored", "module_today"]
+from dataclasses import fields
+from typing import Any
+
+__all__ = [
+    "READER_DEFAULTS",
+    "READER_FIELDS",
+    "STEP_FIELDS",
+    "STORED_NAMES",
+    "fields_as_stored",
+    "module_as_stored",
+    "module_today",
+]
 
 STORED_NAMES = {
     ("mapreduce.job", "Job"): "mapreduce.interfaces.jobs",
@@ -76,6 +87,24 @@ STEP_FIELDS = [
 
 _AS_STORED = {(today, name): stored for (stored, name), today in STORED_NAMES.items()}
 
+# Keys and versions have these fields of our readers, and any later one only if it is set.
+_DECODING = ("encoding", "errors", "max_record_bytes")
+READER_FIELDS = {
+    "Csv": (
+        *(*_DECODING, "delimiter", "quotechar", "header", "multiline", "skip_lines", "footer_lines"),
+        *("escapechar", "skipinitialspace", "decimal", "thousands", "number_repeated", "empty_rows"),
+        *("fill_short_rows", "columns", "types", "nulls", "all_columns", "inferred", "escape_only_in_quotes"),
+    ),
+    "Json": _DECODING,
+    "JsonLines": (*_DECODING, "columns", "types", "nulls"),
+    "Parquet": (
+        *("columns", "folder_types", "where", "optional_columns", "trust_folders", "sampled_schemas"),
+        *("opens_cut_files", "known_types"),
+    ),
+    "Text": (*_DECODING, "delimiter"),
+}
+READER_DEFAULTS = {("Csv", "header"): True, ("Csv", "skipinitialspace"): False}  # None is meant
+
 
 def module_today(module: str, qualified_name: str) -> str:
     """Return the module in which to find what a pickle names."""
@@ -85,3 +114,19 @@ def module_today(module: str, qualified_name: str) -> str:
 def module_as_stored(module: str, qualified_name: str) -> str:
     """Return the module under which a class or function counts in versions and keys."""
     return _AS_STORED.get((module, qualified_name.partition(".")[0]), module)
+
+
+def fields_as_stored(kind: type, values: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of a dataclass's object as its key has them. They differ only for our readers."""
+    ours = (one for one in kind.__mro__ if one.__module__.startswith("mapreduce."))
+    reader = next((one for one in ours if one.__name__ in READER_FIELDS), None)
+    if reader is None:
+        return values
+    known = READER_FIELDS[reader.__name__]
+    later = [one for one in fields(reader) if one.name not in known]
+    unset = [one.name for one in later if not one.compare or values[one.name] == one.default]
+    return {
+        name: READER_DEFAULTS.get((reader.__name__, name)) if value is None else value
+        for name, value in values.items()
+        if name not in unset
+    }

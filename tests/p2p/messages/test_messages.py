@@ -85,6 +85,8 @@ def why_unsafe(found: Any) -> str:
         case inspect.UnionType(types=options):
             structs = [one for one in options if isinstance(one, inspect.StructType)]
             return "untagged" if len(structs) > 1 and any(one.tag is None for one in structs) else ""
+        case inspect.LiteralType():
+            return ""
         case inspect.BoolType() | inspect.EnumType() | inspect.TupleType() | inspect.NoneType():
             return ""
     return f"{type(found).__name__} has no safe form"

@@ -18,7 +18,7 @@ from mapreduce.job import Step
 from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.planned import PlannedStep
 from mapreduce.records.readers import Text
-from mapreduce.tasks.caching.stored_names import STEP_FIELDS
+from mapreduce.tasks.caching.stored_names import READER_DEFAULTS, READER_FIELDS, STEP_FIELDS
 
 __all__ = ["counted_fields", "counted_metadata", "counted_pickle", "counted_values", "is_reader"]
 
@@ -38,22 +38,6 @@ _BASES: Final = [
 ]
 _IGNORABLE: Final = {"Csv": "all_columns", "Parquet": "known_types"}
 _PICKLE_FORMAT: Final = 2
-_DECODING: Final = ("encoding", "errors", "max_record_bytes")
-_READER_FIELDS: Final = {
-    "Csv": (
-        *(*_DECODING, "delimiter", "quotechar", "header", "multiline", "skip_lines", "footer_lines"),
-        *("escapechar", "skipinitialspace", "decimal", "thousands", "number_repeated", "empty_rows"),
-        *("fill_short_rows", "columns", "types", "nulls", "all_columns", "inferred", "escape_only_in_quotes"),
-    ),
-    "Json": _DECODING,
-    "JsonLines": (*_DECODING, "columns", "types", "nulls"),
-    "Parquet": (
-        *("columns", "folder_types", "where", "optional_columns", "trust_folders", "sampled_schemas"),
-        *("opens_cut_files", "known_types"),
-    ),
-    "Text": (*_DECODING, "delimiter"),
-}
-_STORED_DEFAULTS: Final = {("Csv", "header"): True, ("Csv", "skipinitialspace"): False}  # None is meant
 
 
 def value_stored_by_name() -> None:
@@ -68,21 +52,19 @@ def _base(kind: type) -> str:
 
 def is_reader(kind: type) -> bool:
     """Whether a class is one of our readers whose fields may change."""
-    return kind.__name__ in _READER_FIELDS and module_of(kind).startswith("mapreduce.")
+    return kind.__name__ in READER_FIELDS and module_of(kind).startswith("mapreduce.")
 
 
 def _later_fields(kind: type) -> list[Field[Any]]:
     """Return the fields that a class has from one of our readers, and that the fixed form lacks."""
     reader: Any = next(filter(is_reader, kind.__mro__), None)
-    return (
-        [one for one in fields(reader) if one.name not in _READER_FIELDS[reader.__name__]] if reader else []
-    )
+    return [one for one in fields(reader) if one.name not in READER_FIELDS[reader.__name__]] if reader else []
 
 
 def _as_stored(kind: type, field: Field[Any]) -> Field[Any]:
-    if field.default is None and (_base(kind), field.name) in _STORED_DEFAULTS:
+    if field.default is None and (_base(kind), field.name) in READER_DEFAULTS:
         field = copy(field)
-        field.default = _STORED_DEFAULTS[_base(kind), field.name]
+        field.default = READER_DEFAULTS[_base(kind), field.name]
     return field
 
 
@@ -107,7 +89,7 @@ def counted_values(value: Any) -> dict[Field[Any], Any]:
     found = (one for name, one in counted_fields(kind).items() if name not in class_variables)
     values = {one: getattr(value, one.name, one.default) for one in found}
     for one, given in values.items():
-        if given is None and (_base(kind), one.name) in _STORED_DEFAULTS:
+        if given is None and (_base(kind), one.name) in READER_DEFAULTS:
             values[one] = one.default
     later = {one: getattr(value, one.name) for one in _later_fields(kind) if one.compare}
     return values | {one: (one.name, given) for one, given in later.items() if not _is_default(one, given)}

@@ -13,7 +13,7 @@ from mapreduce.records.inputs.split_planning import expand
 from p2p.client.files import FileUnknown
 from p2p.client.sending.inputs import expand_ring
 
-NAMES = ["logs/2020-01/2020-a", "logs/2020-01/_temporary/x", "logs/2020-01/b", "logs/2020-03", "logs/2021/c"]
+NAMES = ["logs/2020-01/2020-a", "logs/2020-01/__pycache__/x", "logs/2020-01/b", "logs/2020-03", "logs/2021/c"]
 READ = ["logs/2020-01/2020-a", "logs/2020-01/b", "logs/2020-03"]
 
 
@@ -29,8 +29,8 @@ def test_on_this_machine(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, patter
 @pytest.mark.parametrize("pattern", ["logs/2020-*", "**/2020-*"])
 def test_on_the_ring(pattern: str) -> None:
     rows = [SimpleNamespace(name=name, file=name) for name in NAMES]
-    client: Any = SimpleNamespace(files=lambda _: rows, listed=lambda found: [row.name for row in found])
-    assert expand_ring(client, f"ring:{pattern}") == READ
+    client: Any = SimpleNamespace(files=lambda _: rows, listed=list)
+    assert [entry.name for entry in expand_ring(client, f"ring:{pattern}")] == READ
 
 
 @pytest.mark.parametrize("given", ["logs", "logs/", "logs/*"])

@@ -89,14 +89,18 @@ def test_the_advice_for_a_stopped_replacement_works(tmp_path: Path, advice: str)
     if advice == "repeat":
         each(tmp_path, b"new")
     else:
-        os.unlink(str(refusal.value).partition("remove ")[2])
+        for mark in str(refusal.value).partition("remove ")[2].split(" and "):
+            os.unlink(mark)
     assert len(read(tmp_path)) == 3
 
 
-def test_a_directory_that_is_appended_to_stays_readable(tmp_path: Path) -> None:
+def test_a_stopped_append_may_lack_files_but_mixes_none(tmp_path: Path) -> None:
     each(tmp_path, b"old")
     with GrowingDirectory(str(tmp_path), appends=True) as directory:
         directory.publish({"more": directory.stage([b"new"])})
+    with pytest.raises(InputError, match="may lack parts"):
+        expand([str(tmp_path)])
+    (tmp_path / "_temporary").unlink()
     assert len(read(tmp_path)) == 4
 
 

@@ -93,6 +93,7 @@ def test_a_zone_without_a_name_is_pickled_or_refused() -> None:
 @pytest.mark.parametrize("name", ["Mars/Olympus", "/etc/localtime"])
 def test_an_unknown_zone_fails_a_task_and_is_an_offset_in_a_result(name: str, monkeypatch: Any) -> None:
     content = [3_600_000_000, name, True, "dateutil"]
+    monkeypatch.setattr(class_lookup, "in_task", False)
     assert zone_built(content) == timezone(timedelta(hours=1))
     monkeypatch.setattr(class_lookup, "in_task", True)
     with pytest.raises(BadValue, match="install the package tzdata"):
@@ -146,6 +147,7 @@ def test_a_masked_array_keeps_its_mask(value: Any, monkeypatch: pytest.MonkeyPat
         assert json_of(found) == json_of(value.tolist())
     column = pack_column([value, np.ma.masked])
     assert unpack_column(*column)[1] is np.ma.masked
+    monkeypatch.setattr(class_lookup, "in_task", False)
     monkeypatch.setattr(class_lookup, "imported", lambda _: None)
     assert unpack_column(*column) == [value.tolist(), None]
 

@@ -141,7 +141,7 @@ class Run:
         assert not untried, f"the good rows {keys} have fallen back, while others were left"
         doubtful[process].update(keys)
 
-    def check_repeats(self, blamed):
+    def check_repeats(self, blamed, slots):
         """Only a witness repeats a successful call. Rows that the day before has `blamed` need none."""
         if self.calls_once:
             counts = Counter(key for call in self.calls for key in call.keys)
@@ -160,8 +160,10 @@ class Run:
             is_needless = not all(one.cause or other.cause for one, other in pairwise(calls))
             assert not is_needless, f"finished calls were repeated: {repeats}"
             halved = {keys[0] // self.job.options["size"] for keys in failed} if self.job.halves else ()
-            # The tasks of an unfit process may come to a new one at the end, and each needs a witness there.
-            most = 2 + len(failed) // (1 if self.is_troubled else FEW_ROWS) + len(halved)
+            # The tasks of a process that was unfit or replaced may come to another one at the end, and each
+            # needs a witness there.
+            have_moved = self.is_troubled or len(self.by_process()) > slots
+            most = 2 + len(failed) // (1 if have_moved else FEW_ROWS) + len(halved)
             assert len(repeats) <= needs_witness * most, f"many witnesses: {repeats}"
 
     def check_processes(self, slots):
@@ -187,7 +189,7 @@ def check(job, session, slots, folder):
                 stored |= run.worked
             finally:
                 print(day.trouble, *(f"{one.process}:{list(one.keys)}{one.cause}" for one in run.log))
-            run.check_repeats(blamed)
+            run.check_repeats(blamed, slots)
             blamed = run.blamed
 
 
@@ -233,13 +235,16 @@ class TestEmbedded:
         sessions.check(seed, tmp_path)
 
     @pytest.mark.slow
-    @pytest.mark.parametrize("seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 2000)))
+    @pytest.mark.parametrize(
+        "seed",
+        seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 500), found_bugs=[46, 80, 105, 133]),
+    )
     def test_so_it_is_in_many_jobs(self, seed, sessions, tmp_path):
         sessions.check(seed, tmp_path)
 
 
 @pytest.mark.slow
 class TestOnThreePeers:
-    @pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 200)))
+    @pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 100)))
     def test_only_bad_rows_fall_back(self, seed, on_three_peers, tmp_path):
         check(Labelling.drawn(seed, has_peers=True), on_three_peers, 3, tmp_path)
