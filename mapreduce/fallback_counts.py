@@ -15,10 +15,12 @@ from collections.abc import Container, Iterator, Mapping
 __all__ = [
     "FELL_BACK",
     "MOST_ROWS",
+    "REUSED_PREFIX",
     "UNPROVEN_ROWS",
     "counter_names",
     "fallback_warnings",
     "fallen_rows",
+    "has_results",
     "has_worked",
     "why_nothing_works",
 ]
@@ -26,6 +28,7 @@ __all__ = [
 MOST_ROWS = 10  # so many may fall back without any sign that the function can work
 UNPROVEN_ROWS = 50  # after so many without any success, other parts of the input are tried
 FELL_BACK = "fell back"  # it begins the reason of such a row in the list of `bad_records=`
+REUSED_PREFIX = "ringreduce: rows reused from "  # a cache's name follows
 
 _FALLEN = "ringreduce: fell back\t"
 _RESULTS = "ringreduce: has results\t"
@@ -71,6 +74,11 @@ def fallback_warnings(counters: Mapping[str, int]) -> list[str]:
 def has_worked(counters: Mapping[str, int]) -> bool:
     """Whether a task's counters show that a function with a fallback works."""
     return any(name.startswith(_RESULTS) for name in counters)
+
+
+def has_results(counters: Mapping[str, int]) -> bool:
+    """Whether they show that, or that rows have had stored results."""
+    return any(count and name.startswith((_RESULTS, REUSED_PREFIX)) for name, count in counters.items())
 
 
 def fallen_rows(counters: Mapping[str, int]) -> int:

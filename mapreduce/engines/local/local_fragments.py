@@ -150,7 +150,9 @@ class LocalFragments:
         """A task is committed: remove its tapes, and let go of the tasks that have waited for it."""
         task = report.task
         self.calls.finished(task, "", has_rows=not has_read_no_record(report.measures))
-        self.held.finished(task, "", records_read(report.measures), has_worked=has_worked(report.counters))
+        self.held.finished(
+            task, "", records_read(report.measures), report.counters, has_worked=has_worked(report.counters)
+        )
         for number, (tape, _) in self._tapes.pop(task, {}).items():
             self.divisions.remove(task, number)
             discard(tape.path)

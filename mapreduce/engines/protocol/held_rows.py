@@ -19,7 +19,7 @@ rows all waiting tasks are set aside, except a few that are spread over the inpu
 
 The job fails if all machines are down, and one has paused for two minutes or had its account refused three
 times. It also fails if the stage is idle, and a sample of the unproven rows has failed as the last. But they
-are EXCUSED if the step has at most ten rows, or at most ten have come to the function.
+are EXCUSED if the step has at most ten rows, or at most ten have come to the function at all.
 
 Why it is safe
 --------------
@@ -36,13 +36,13 @@ None of this is in a record: a new leader lets all rows go on, and counts anew.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Set
+from collections.abc import Mapping, Set
 from dataclasses import dataclass, field
 from math import ceil, inf
 from typing import TypeVar
 
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool
-from mapreduce.fallback_counts import MOST_ROWS, UNPROVEN_ROWS
+from mapreduce.fallback_counts import MOST_ROWS, UNPROVEN_ROWS, has_results
 from mapreduce.fragments import OUTAGE_ATTEMPTS, FailedCall, Fragment, Hold
 
 __all__ = ["HeldRows"]
@@ -129,7 +129,7 @@ class HeldRows:
         self._losses: Counter[int] = Counter()  # of a task's results
         self._records = 0  # Finished tasks have read so many.
         self._finished = 0
-        self._has_results = False  # The function has worked in one of them.
+        self._has_results = False  # Some machine has known a row that works.
 
     def __bool__(self) -> bool:
         return bool(self._rows or self._down or self._aside)
@@ -145,6 +145,7 @@ class HeldRows:
         rows, was_told = self._replace(attempt, call, node)
         self._pool.hold(task, rows.fragment)
         self._pool.returned(attempt.number)
+        self._has_results |= hold not in (Hold.UNSCOUTED, Hold.UNPROVEN)
         if hold in _IN_OUTAGE:
             self._release(task, rows, Hold.WAITS)
             return self._in_outage(task, call, node, able)
@@ -184,11 +185,13 @@ class HeldRows:
             if self._advances_for(rows) >= rows.wake_at:
                 self._release(task, rows, Hold.WAITS)
 
-    def finished(self, task: int, node: str, records: int, *, has_worked: bool) -> None:
-        """Take a finished task, after the pool."""
+    def finished(
+        self, task: int, node: str, records: int, counters: Mapping[str, int], *, has_worked: bool
+    ) -> None:
+        """Take a finished task, after the pool. With `has_worked`, a call has succeeded there."""
         self._records += records
         self._finished += 1
-        self._has_results |= has_worked
+        self._has_results |= has_worked or has_results(counters)
         self._unspread = 0
         for rows in self._rows.pop(task, {}).values():
             self._pool.release(task, rows.fragment)

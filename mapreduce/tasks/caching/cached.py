@@ -6,6 +6,8 @@ import re
 from dataclasses import dataclass
 from typing import ClassVar
 
+from mapreduce.fallback_counts import REUSED_PREFIX
+
 __all__ = ["EDIT_DIGITS", "EDIT_TEXT", "Cached", "Setting"]
 
 EDIT_DIGITS = 6
@@ -84,7 +86,7 @@ class Cached:
     @property
     def reused_counter(self) -> str:
         """It counts the rows that had a stored result."""
-        return f"ringreduce: rows reused from {self.name}"
+        return REUSED_PREFIX + self.name
 
     @property
     def computed_counter(self) -> str:

@@ -375,6 +375,8 @@ class Holds:
         if len(errors) > MOST_ERRORS:
             del errors[next(iter(errors))]
         self._process.is_awaited = True
+        if self._is_once and call.process == os.getpid():  # a call that overlapped with it counts too
+            call.worked_until = self.evidence.worked_until
         stand_in = replace(call, error=TaskFailed(error_line(call.error)), cursor=None)
         return self.stash.add(call.key, (stand_in, pickle_of_error(call.error)), call.tried)
 

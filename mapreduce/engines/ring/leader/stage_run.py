@@ -343,7 +343,7 @@ class StageRun:
         self._retries.finished(worker, item.task, now, has_rows=not has_read_nothing(item.result))
         has_called = has_worked(item.result.counters) and not winner.first_row
         self._retries.held.finished(
-            item.task, worker, records_read(item.result.measures), has_worked=has_called
+            item.task, worker, records_read(item.result.measures), item.result.counters, has_worked=has_called
         )
         self.grants.finished(winner, item.result, now)
         if item.result.sample is not None:

@@ -6,6 +6,7 @@ import pytest
 
 from mapreduce.engines.protocol.held_rows import IN_OUTAGE, NOTHING_WORKS, HeldRows
 from mapreduce.engines.protocol.task_pool import TaskPool
+from mapreduce.fallback_counts import REUSED_PREFIX, counter_names
 from mapreduce.fragments import FailedCall, Fragment, Hold, outage_pause_s
 
 OUTAGES = (Hold.STALE, Hold.OUTAGE, Hold.REFUSED)
@@ -31,10 +32,10 @@ class Stage:
         call = FailedCall(0, 0, True, False, hold=hold, rows=1)._replace(**fields)
         return self.held.ended(self._attempt(task, node, fragment), call, message, node, self.able)
 
-    def finish(self, task, node="a", records=100, has_worked=True):
+    def finish(self, task, node="a", records=100, has_worked=True, counters=()):
         self.pool.finished(self._attempt(task, node).number, None)
         self.pool.committed(task)
-        self.held.finished(task, node, records, has_worked=has_worked)
+        self.held.finished(task, node, records, dict(counters), has_worked=has_worked)
 
     def _attempt(self, task, node, fragment=None):
         running = [one for one in self.pool.of_task(task) if one.fragment == fragment]
@@ -395,6 +396,27 @@ def test_the_rows_that_a_scout_has_counted_stay_counted():
     stage.end(0, Hold.UNSCOUTED)
     stage.end(0, Hold.UNPROVEN, rows=11)
     stage.go_on()
+    stage.end(0, Hold.UNPROVEN)
+    stage.go_on()
+    assert stage.told(0) is Hold.LAST
+
+
+@pytest.mark.parametrize("hold", [Hold.WAITS, Hold.FOUND, *OUTAGES])
+def test_or_another_machine_has_known_a_row_that_works(hold):
+    stage = Stage(2, "ab")
+    stage.end(1, hold, "b")
+    stage.tape("b", has_worked=False)
+    stage.finish(1, "b", has_worked=False)
+    for node in "aba":
+        stage.end(0, Hold.UNPROVEN, node)
+        stage.go_on()
+        assert stage.told(0) is not Hold.EXCUSED
+
+
+@pytest.mark.parametrize("counter", [counter_names("map", 0, 0, "")[-1], f"{REUSED_PREFIX}labels"])
+def test_or_a_task_has_got_results_from_a_tape_or_a_cache(counter):
+    stage = Stage(2)
+    stage.finish(1, has_worked=False, counters={counter: 1})
     stage.end(0, Hold.UNPROVEN)
     stage.go_on()
     assert stage.told(0) is Hold.LAST

@@ -104,7 +104,8 @@ class Run:
         assert not self.worked | self.stored, "the job has failed, although its service works"
         # Until a row has worked, nothing tells an outage from a typo.
         is_hopeless = set(self.day.keys) <= set(self.job.bad) or self._are_all_batches_bad()
-        assert is_hopeless or (self.is_troubled and trouble == "outage"), "the job has tried too few rows"
+        has_tried_enough = trouble == "outage" or (trouble == "process" and len(self.by_process()) > 1)
+        assert is_hopeless or (self.is_troubled and has_tried_enough), "the job has tried too few rows"
 
     def _are_all_batches_bad(self):
         spoiled = {key for call in self.calls if self.is_bad(call.keys) for key in call.keys}
@@ -134,6 +135,9 @@ class Run:
         last = max(at for at, call in enumerate(earlier) if set(keys) & set(call.keys))
         process = earlier[last].process
         successes = [at for at, call in enumerate(earlier) if call.process == process and not call.cause]
+        if self.calls_once and self.job.before and not successes:  # to wait would repeat that function
+            doubtful[process].update(keys)
+            return
         assert successes, f"the good rows {keys} have fallen back where nothing has worked"
         if self.calls_once or (self.job.most_attempts == 1 and successes[-1] > last):
             return
@@ -245,6 +249,6 @@ class TestEmbedded:
 
 @pytest.mark.slow
 class TestOnThreePeers:
-    @pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 100)))
+    @pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 100), found_bugs=[30031, 30078]))
     def test_only_bad_rows_fall_back(self, seed, on_three_peers, tmp_path):
         check(Labelling.drawn(seed, has_peers=True), on_three_peers, 3, tmp_path)
