@@ -219,6 +219,7 @@ class Holds:
         rows = argument.restored()
         call = HeldCall(tried, error, self.rows_in(rows), task._input.cursor(is_frozen=True))
         call.is_restored, call.has_last_try = argument.is_complete, has_last_try
+        self._stamp(call)  # a batch may be stashed before it is held
         if argument.is_complete:
             call.key = key_of(number, rows)
         return call
@@ -233,8 +234,11 @@ class Holds:
         if call.has_last_try:
             tried.failures = min(tried.failures, self._caller.tries.most - 1)
         tried.is_witnessed = False
-        call.failed_at, call.worked_until, call.process = monotonic(), evidence.worked_until, os.getpid()
+        self._stamp(call)
         return call
+
+    def _stamp(self, call: HeldCall) -> None:
+        call.failed_at, call.worked_until, call.process = monotonic(), self.evidence.worked_until, os.getpid()
 
     def recalled(self, key: Key | None) -> HeldCall | Finished | None:
         """Return what an earlier attempt has left of a call; None if it is to be made."""

@@ -67,6 +67,13 @@ def test_a_first_batch_in_which_no_row_works_waits_for_a_later_one(either):
     assert fallen(either, 16, among(8)) == list(range(8))
 
 
+@pytest.mark.parametrize("bad", [8, 12, 16])
+def test_batches_that_are_stashed_before_their_halving_get_their_witness_too(threaded, bad):
+    rows = items(24, per_task=16)
+    assert threaded.fallen(rows, among(bad), 403, size=4, cache="c", concurrency=8) == list(range(bad))
+    assert len(threaded.checks) <= bad // 4 + 1
+
+
 def test_a_later_one_is_halved_only_once_and_gets_one_check(either):
     assert fallen(either, 24, among(8, 16)) == list(range(8, 16))
     assert len(either.calls) == 2 + 15 + 1
