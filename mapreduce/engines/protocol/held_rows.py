@@ -14,8 +14,9 @@ UNPROVEN                   when the stage has advanced, or at once on a machine 
 STALE, OUTAGE, REFUSED     at once, since the attempt has paused; on their machine unless others may work
 =========================  ===================================================================================
 
-A machine is *down* from an outage, or from its eleventh unproven row, until it advances. After 50 unproven
-rows all waiting tasks are set aside, except a few that are spread over the input.
+A machine is *down* from an outage, or from its eleventh unproven row, until it advances. While another has an
+outage, one unproven row is enough. After 50 unproven rows all waiting tasks are set aside, except a few that
+are spread over the input.
 
 The job fails if all machines are down, and one has paused for two minutes or had its account refused three
 times. It also fails if the stage is idle, and a sample of the unproven rows has failed as the last. But they
@@ -155,6 +156,8 @@ class HeldRows:
             self._is_proven(node)
         elif is_new or has_moved:
             self._count_unproven(call, node, is_new=is_new)
+        if hold is Hold.UNPROVEN and any(down.outages for down in self._down.values()):
+            self._go_down(node, call.reason)
         if hold is Hold.FOUND:
             self._release(task, rows, Hold.WAITS)
         elif hold is Hold.UNSCOUTED and node not in rows.scouted:

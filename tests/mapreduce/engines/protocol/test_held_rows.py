@@ -1,6 +1,7 @@
 """When and where held rows go on, and when they fail the job, with played attempts on several machines."""
 
 from itertools import count
+from random import Random
 
 import pytest
 
@@ -535,3 +536,22 @@ def test_a_stale_login_or_a_refused_account_gets_a_new_process_and_a_long_outage
     assert [outages for outages in range(1, 13) if ends_process(Hold.OUTAGE, outages)] == [1, 5, 9]
     assert [hold for hold in Hold if ends_process(hold, 2)] == [Hold.STALE, Hold.REFUSED]
     assert not FailedCall(0, 2, True, False, hold=Hold.OUTAGE).needs_new_process(3)
+
+
+@pytest.mark.parametrize("seed", range(40))
+def test_a_lasting_outage_fails_the_job_although_some_machines_know_no_row_that_works(seed):
+    chance = Random(seed)
+    stage = Stage(chance.randint(1, 3), "abcd"[: chance.randint(2, 4)])
+    stage.end(0, Hold.STALE, tries=1)
+    for _ in range(200):
+        stage.go_on()
+        task = chance.choice(stage.waiting)
+        node = chance.choice(stage.machines(task))
+        if node == "a":
+            outages = max(call.tries for call in stage.held.told(task, node))
+            why = stage.end(task, Hold.OUTAGE, tries=outages + 1)
+        else:
+            why = stage.end(task, Hold.UNPROVEN, node)
+        if why or stage.failure():
+            return
+    pytest.fail("the attempts do not end")
