@@ -316,7 +316,8 @@ class Holds:
 
     def blames_process(self) -> bool:
         """The attempt has ended. Where nothing works, one process is replaced before the job fails."""
-        is_hopeless = self.evidence.held_rows > MOST_ROWS and not (self._is_once or self.has_proof)
+        rows = max(self.evidence.held_rows, self.rows_read)
+        is_hopeless = rows > MOST_ROWS and not (self._is_once or self.has_proof)
         return is_hopeless and self._caller.is_first_with(f"unproven {self._name}")
 
     def settle(

@@ -75,8 +75,12 @@ class Run:
 
     @property
     def may_begin_again(self):
-        """A task does if it is quick, or until its undeclared functions are known to have no state."""
-        is_taped = self.job.overlap or FORCE_VARIABLE in os.environ
+        """A task does if it is quick, or until its undeclared functions are known to have no state.
+
+        So does that of a class, with the items of a `per_task=`.
+        """
+        is_whole = self.job.kind == "class" and self.job.source == "one task"
+        is_taped = self.job.overlap or (FORCE_VARIABLE in os.environ and not is_whole)
         return self.is_troubled and not self.job.has_cache and (self.job.before or not is_taped)
 
     @property
@@ -163,7 +167,7 @@ class Run:
             failed = {call.keys for call in calls if call.cause}
             is_needless = not all(one.cause or other.cause for one, other in pairwise(calls))
             assert not is_needless, f"finished calls were repeated: {repeats}"
-            halved = {keys[0] // self.job.options["size"] for keys in failed} if self.job.halves else ()
+            halved = [keys for keys in failed if len(keys) > 1 and self.job.halves]
             # The tasks of a process that was unfit or replaced may come to another one at the end, and each
             # needs a witness there.
             have_moved = self.is_troubled or len(self.by_process()) > slots
