@@ -156,7 +156,7 @@ class HeldRows:
             self._is_proven(node)
         elif is_new or has_moved:
             self._count_unproven(call, node, is_new=is_new)
-        if hold is Hold.UNPROVEN and any(down.outages for down in self._down.values()):
+        if hold is Hold.UNPROVEN and self._has_outage:
             self._go_down(node, call.reason)
         if hold is Hold.FOUND:
             self._release(task, rows, Hold.WAITS)
@@ -297,9 +297,15 @@ class HeldRows:
     def _is_idle(self, *, has_gaps: bool) -> bool:
         return self._is_in_order or not (self._pool.attempts or self._pool.waiting_count or has_gaps)
 
+    @property
+    def _has_outage(self) -> bool:
+        return any(down.outages for down in self._down.values())
+
     def _are_few(self, able: Set[str]) -> bool:
         """Whether the step needs no evidence. A machine that works must have had its chance first."""
         waiting = [rows for _, rows in self._waiting()]
+        if self._has_outage and not self._working:
+            return False
         if self._aside or any(
             self._wanted(rows, able).isdisjoint([rows.home]) and not rows.tried for rows in waiting
         ):

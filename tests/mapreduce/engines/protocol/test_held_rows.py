@@ -355,6 +355,15 @@ def test_a_step_with_at_most_ten_rows_needs_no_evidence(hold, records, told):
     assert stage.told(2) is told
 
 
+def test_even_few_rows_are_not_excused_in_a_known_outage():
+    stage = Stage(1, "ab")
+    stage.end(0, Hold.OUTAGE, tries=3)
+    for _ in range(2):
+        stage.end(0, Hold.UNPROVEN, "b")
+        stage.go_on()
+        assert stage.told(0) is Hold.LAST
+
+
 def test_records_that_may_hold_many_rows_do_not_show_that():
     stage = Stage(1)
     stage.end(0, Hold.WAITS, is_in_groups=True)
