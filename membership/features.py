@@ -24,7 +24,7 @@ if TYPE_CHECKING:  # an embedded run needs only `RELEASE`
 
 __all__ = ["LEVEL", "RELEASE", "level_of", "release_of", "said_of_us"]
 
-RELEASE: Final = "0.14.0"
+RELEASE: Final = "0.15.0"
 LEVEL: Final = 34
 """Of this code."""
 

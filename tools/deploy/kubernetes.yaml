@@ -70,7 +70,7 @@ spec:
               app.kubernetes.io/name: ringreduce
       containers:
         - name: peer
-          image: ringreduce:0.14.0 # replace it with the name in your registry
+          image: ringreduce:0.15.0 # replace it with the name in your registry
           env:
             - {name: PEERS_DNS_NAME, value: ringreduce-peers}
             - {name: RINGREDUCE_LOG_FORMAT, value: json}

@@ -23,6 +23,7 @@ from tools.release.compat import (
     sample_calls,
     sample_edits,
     sample_fallbacks,
+    sample_files,
     sample_outputs,
     sample_singles,
     sample_suspects,
@@ -37,6 +38,7 @@ from tools.release.compat.sample_formats import (
     absent_formats_of_0_12,
     absent_formats_of_0_13,
     absent_formats_of_0_14,
+    absent_formats_of_0_15,
 )
 
 ROOT = Path(__file__).parents[3]
@@ -47,6 +49,7 @@ SINCE_0_11 = [path for path in RELEASES if numbers_of(path.name) >= (0, 11)]
 WITH_CALLS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_calls.ARCHIVE}"))
 WITH_EDITS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_edits.ARCHIVE}"))
 WITH_FALLBACKS = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_fallbacks.ARCHIVE}"))
+WITH_FILES = sorted(path.parent for path in SAMPLES.glob(f"*/{sample_files.ARCHIVE}"))
 
 
 @pytest.fixture(params=SINCE_0_11, ids=lambda path: path.name)
@@ -85,6 +88,15 @@ def edits(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.Mo
 def fallbacks(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The unpacked notes and sentinels, at a time soon after their recording."""
     sample_fallbacks.unpack(request.param, tmp_path)
+    for name, value in environment(tmp_path, ROOT).items():
+        monkeypatch.setenv(name, value)
+    return tmp_path
+
+
+@pytest.fixture(params=WITH_FILES, ids=lambda path: path.name)
+def files(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The unpacked cache whose rows name files, its history and outputs, soon after their recording."""
+    sample_files.unpack(request.param, tmp_path)
     for name, value in environment(tmp_path, ROOT).items():
         monkeypatch.setenv(name, value)
     return tmp_path
@@ -179,6 +191,25 @@ def test_a_script_finds_the_sentinel_and_the_variable_that_a_release_has_cached(
 @pytest.mark.slow
 def test_a_ring_lists_the_unseen_failure_of_a_release(fallbacks: Path) -> None:
     assert sample_fallbacks.missing_on_ring(fallbacks) == []
+
+
+def test_the_samples_of_files_have_each_format_of_0_15(files: Path) -> None:
+    assert absent_formats_of_0_15(files) == []
+
+
+def test_no_earlier_format_passes_for_one_of_0_15(tmp_path: Path) -> None:
+    every_format = absent_formats_of_0_15(tmp_path)
+    sample_fallbacks.unpack(SAMPLES / "0.14.0", tmp_path)
+    assert absent_formats_of_0_15(tmp_path) == every_format != []
+
+
+@pytest.mark.slow
+def test_a_script_finds_its_history_and_pays_only_for_the_file_that_has_changed(files: Path) -> None:
+    assert sample_files.missing_of_script(files) == []
+
+
+def test_exact_values_escaped_formulas_and_marks_read_as_they_were_written(files: Path) -> None:
+    assert sample_files.missing_of_outputs(files) == []
 
 
 def test_interrupted_outputs_are_completed_and_tables_keep_their_types(data: Path) -> None:

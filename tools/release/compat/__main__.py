@@ -21,7 +21,7 @@ from tools.release.compat.ordinary import command as ordinary
 from tools.release.compat.releases import SAMPLES
 from tools.release.environments import ROOT
 
-_RECORDERS = ("peers", "trash", "singles", "calls", "edits", "fallbacks", "names")
+_RECORDERS = ("peers", "trash", "singles", "calls", "edits", "fallbacks", "names", "files")
 
 
 def record(target: Path) -> None:

@@ -114,6 +114,25 @@ def absent_formats_of_0_14(data: Path) -> list[str]:
     return [name for name in is_present if not is_present[name]]
 
 
+def absent_formats_of_0_15(data: Path) -> list[str]:
+    """Return the formats of 0.15.0 of which there is no sample."""
+    entries = list(entries_of(map(str, data.glob(".ringreduce/caches/*/*.1.table"))))
+    names = [name for entry in entries if entry.key == INGREDIENTS_KEY for name in json.loads(entry.result)]
+    reads = {(kind, origin) for kind, _, _, origin in noted(names, "read")}
+    is_present = {
+        **{f"a note of the kind {kind}": bool(noted(names, kind)) for kind in ("code", "new rows")},
+        "a file that was read whole": ("path", "user") in reads,
+        "a variable that calls have set": ("variable", "default") in reads,
+        "a result with its files": any(entry.result.endswith(b"@") for entry in entries),
+        "a row that has fallen back": any(
+            entry.result == REPLACED and not entry.time_ns for entry in entries
+        ),
+        "the times of a run": any(data.glob("state/ringreduce/runs-1/*/*")),
+        "an escaped part": any(data.glob("*/part-*.escaped*")),
+    }
+    return [name for name in is_present if not is_present[name]]
+
+
 def _specs_in(data: Path) -> Iterator[bytes]:
     """Yield the packed specs that peers have stored."""
     for header, body in _segments(data):
