@@ -132,4 +132,4 @@ def _set_present_state(value: Any, state: Any) -> None:
 
 def _built_with_marks(kind: type, base: Any, content: Any) -> Any:
     """A stored `Step` may have the fields of a `PlannedStep`."""
-    return PlannedStep() if kind is Step else _built(kind, base, content)
+    return PlannedStep() if kind in (Step, PlannedStep) else _built(kind, base, content)

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from mapreduce import Job
 from mapreduce.engines.kept.versions.installed_values import shortest_name
 from mapreduce.records.readers.rows import Row
 from mapreduce.tasks.caching import stored_names
@@ -42,6 +43,14 @@ def test_each_stored_name_is_defined_where_the_table_says() -> None:
 def test_a_stored_csv_row_opens_under_its_stored_module() -> None:
     row = ResultPickles(None).opened(b"cmapreduce.readers.rows\nRow\n)\x81Vcity\nVOslo\ns.")
     assert (type(row), row) == (Row, {"city": "Oslo"})
+
+
+def test_the_steps_of_a_job_in_a_stored_result_keep_their_fields() -> None:
+    pickles = ResultPickles(len)
+    pickles.are_ordinary = False  # as after a result with a class of the script
+    (step,) = Job(str.split, max_attempts=7).steps.values()
+    opened = pickles.opened(pickles.pickle_of(step))
+    assert (opened.mapper, opened.max_attempts) == (str.split, 7)
 
 
 def test_a_csv_row_counts_in_a_version_under_its_stored_module() -> None:
