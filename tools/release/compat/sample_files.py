@@ -1,4 +1,4 @@
-"""What is stored since 0.15.0: a cache whose rows name files, a script's end, and exact values in outputs.
+"""What is stored since 0.15.0: a cache whose rows name files, a script's end, exact values, and outputs.
 
 `python tools/release/compat/sample_files.py DIRECTORY` stores them in `files.tar.gz`, with the script that
 has filled the cache.
@@ -22,8 +22,9 @@ import numpy as np
 import pandas as pd
 from dateutil import tz
 
-from mapreduce import InputError, Pairs, items, read, read_csv, session
+from mapreduce import InputError, items, read, read_csv, session
 from mapreduce.records.outputs.incomplete_marks import mark_incomplete
+from mapreduce.records.values.columns import MARKED, pack_marked, unpack_column
 from tools.release.compat.sample_file_rows import LAST_WORDS, RECORDING_VARIABLE
 from tools.release.compat.sample_formats import absent_formats_of_0_15
 from tools.release.compat.sample_peers import LIMIT_S
@@ -75,29 +76,29 @@ def missing_of_outputs(top: Path) -> list[str]:
     """Return the outputs that do not read as they were written."""
     with session(on="local", inline=True, on_message=lambda _: None):
         is_found = {
-            "exact values": repr(read(top / "values", reader=Pairs()).collect()) == repr(_pairs()),
+            "exact values": repr(unpack_column(MARKED, (top / "values").read_bytes())) == repr(_values()),
             "escaped formulas": read_csv(top / "formulas").collect() == FORMULAS,
             "the mark of an incomplete output": _is_refused(top / "incomplete"),
         }
     return [name for name in is_found if not is_found[name]]
 
 
-def _pairs() -> list[tuple[int, Any]]:
-    values = [
+def _values() -> list[Any]:
+    """Return what the parts of a ring's result can hold since 0.15.0."""
+    return [
         pd.Timestamp("2026-05-01 12:00:00.000000001"),
         pd.Timedelta(1),
         np.ma.masked_array([1, 2], mask=[False, True]),
         np.array([[1, 2]]).view(np.matrix),
         datetime(2026, 5, 1, tzinfo=tz.gettz("Europe/Oslo")),
     ]
-    return list(enumerate(values))
 
 
 def _store_outputs(top: Path) -> None:
     with session(on="local", inline=True, on_message=lambda _: None):
-        items(_pairs()).write(top / "values", out_format="msgpack")
         items(FORMULAS).write_csv(top / "formulas")
         items(["half"]).write(top / "incomplete")
+    (top / "values").write_bytes(pack_marked(_values()))
     mark_incomplete([top / "incomplete"])
     (top / "incomplete/_SUCCESS").unlink()
 

@@ -118,15 +118,14 @@ def absent_formats_of_0_15(data: Path) -> list[str]:
     """Return the formats of 0.15.0 of which there is no sample."""
     entries = list(entries_of(map(str, data.glob(".ringreduce/caches/*/*.1.table"))))
     names = [name for entry in entries if entry.key == INGREDIENTS_KEY for name in json.loads(entry.result)]
+    timeless = {entry.key for entry in entries if entry.result == REPLACED and not entry.time_ns}
     reads = {(kind, origin) for kind, _, _, origin in noted(names, "read")}
     is_present = {
         **{f"a note of the kind {kind}": bool(noted(names, kind)) for kind in ("code", "new rows")},
         "a file that was read whole": ("path", "user") in reads,
         "a variable that calls have set": ("variable", "default") in reads,
         "a result with its files": any(entry.result.endswith(b"@") for entry in entries),
-        "a row that has fallen back": any(
-            entry.result == REPLACED and not entry.time_ns for entry in entries
-        ),
+        "a row that has fallen back": bool(timeless - {b"\xff" * 16}),
         "the times of a run": any(data.glob("state/ringreduce/runs-1/*/*")),
         "an escaped part": any(data.glob("*/part-*.escaped*")),
     }

@@ -48,9 +48,9 @@ def test_a_stored_csv_row_opens_under_its_stored_module() -> None:
 def test_the_steps_of_a_job_in_a_stored_result_keep_their_fields() -> None:
     pickles = ResultPickles(len)
     pickles.are_ordinary = False  # as after a result with a class of the script
-    (step,) = Job(str.split, max_attempts=7).steps.values()
+    (step,) = Job(str.split, partitions=7, reducer=max).steps.values()
     opened = pickles.opened(pickles.pickle_of(step))
-    assert (opened.mapper, opened.max_attempts) == (str.split, 7)
+    assert (opened.mapper, opened.partitions) == (str.split, 7)
 
 
 def test_a_csv_row_counts_in_a_version_under_its_stored_module() -> None:
