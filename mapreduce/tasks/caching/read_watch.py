@@ -300,12 +300,17 @@ class ReadWatch:
                 file.parts = _DATABASE_PARTS
                 file.stamps = file.stamps_now()
 
-    def _on_connected(self, connection: sqlite3.Connection, database: object) -> None:
+    def _on_connected(self, connection: sqlite3.Connection, database: object, checks_thread: bool) -> None:
         with suppress(OSError):
             path = os.path.abspath(_file_of(database))
             if any(file.path == path for file in list(self._watched.values())):
                 self._opened.add(path)
-            connection.set_authorizer(partial(_note_statement, path))
+            # A callback waits for the GIL while it holds the connection's mutex, and another thread does the
+            # reverse. Libraries lend a connection to one thread at a time, but the user's code may not.
+            if checks_thread or not _is_called_by_user(sys._getframe()):
+                connection.set_authorizer(partial(_note_statement, path))
+            else:
+                _written_databases.add(path)
 
     def _on_variable(self, name: str, is_listed: bool) -> None:
         if is_listed or not isinstance(name, str) or not self._may_inspect(name):
@@ -526,7 +531,7 @@ def _naming(rows: list[RowInFlight], path: str) -> list[RowInFlight]:
 
 _watches: list[ReadWatch] = []  # that of the loaded job, if it has caches
 _set_by_calls: dict[str, str | None] = {}  # these variables outlast their job
-_written_databases: set[str] = set()  # this process has prepared a statement that may change each
+_written_databases: set[str] = set()  # this process may have changed each
 _listening = ExitStack()
 
 
@@ -559,6 +564,13 @@ def _is_in_getter(frame: FrameType | None) -> bool:
             return True
         frame = frame.f_back
     return False
+
+
+def _is_called_by_user(frame: FrameType | None) -> bool:
+    """Whether the user's own code has called a wrapped function, rather than a library."""
+    while frame is not None and owner_of(frame.f_code.co_filename) == frame_owners.TRANSPARENT:
+        frame = frame.f_back
+    return frame is not None and owner_of(frame.f_code.co_filename) == frame_owners.USER
 
 
 def _is_building(frame: FrameType | None) -> bool:

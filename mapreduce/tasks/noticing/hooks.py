@@ -12,7 +12,7 @@ event                                   arguments
 ======================================  ================================================================
 "wrapped NAME"                          those of the function NAME, such as os.stat
 "opened"                                the file that the wrapped io.open returns; it comes afterwards
-"connected"                             what a wrapped connect returns, and its database; likewise
+"connected"                             its result, its database, and its `check_same_thread`; likewise
 "missed"                                the paths of a wrapped function that has not found one; likewise
 "variable"                              its name, and whether it is read only because all are
 "variable set"                          its name
@@ -295,7 +295,8 @@ class _Told(LikeBuiltIn):
         if self._event == "wrapped io.open":
             _hear("opened", (result,))
         elif self._event.endswith(".connect"):
-            _hear("connected", (result, given[0] if given else named.get("database")))
+            checks_thread = given[4] if len(given) > 4 else named.get("check_same_thread", True)
+            _hear("connected", (result, given[0] if given else named.get("database"), checks_thread))
         elif result is False and has_paths:  # of `os.access`
             _hear("missed", given[:1])
         return result

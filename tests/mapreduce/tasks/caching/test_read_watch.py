@@ -537,3 +537,17 @@ def test_a_database_that_changes_during_a_run_stays_compared_unless_the_calls_ha
     cached(price, ["first", "sale"])
     execute("INSERT INTO prices VALUES (3)")
     assert cached(price, ["first"]).rows == [1 if is_own else 3]
+
+
+def test_a_connection_that_threads_may_share_gets_no_callback_since_that_would_deadlock_them():
+    def has_callback(is_shared):
+        class Connection(sqlite3.Connection):
+            authorizer = None
+
+            def set_authorizer(self, authorizer):
+                self.authorizer = authorizer
+
+        with closing(sqlite3.connect("shop.db", factory=Connection, check_same_thread=not is_shared)) as one:
+            return one.authorizer is not None
+
+    assert cached(has_callback, [False, True]).rows == [True, False]
