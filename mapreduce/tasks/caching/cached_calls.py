@@ -50,6 +50,7 @@ from mapreduce.tasks.caching.notes import SAMPLE, note
 from mapreduce.tasks.caching.outdated_results import Checked, FileChecks, folders_to_name
 from mapreduce.tasks.caching.read_watch import ReadWatch
 from mapreduce.tasks.caching.reads import EDITED, WRITTEN, Read, has_tag, trailer_of
+from mapreduce.tasks.caching.remembered_files import RememberedFiles
 from mapreduce.tasks.caching.result_entries import Entry
 from mapreduce.tasks.caching.result_pickles import ResultPickles
 from mapreduce.tasks.caching.result_store import CacheFull, Folders, Store, folders_of
@@ -98,6 +99,7 @@ class _Shared:
         has_counted_changes: The guard of `outdated_results` has let this process go on.
         unrelated: See `is_reordered`.
         noted: These reads have their notes already.
+        remembered: It is that of the first attempt's `CallReads`. Inline, those end with their attempt.
         found, stored_rows: So many rows have had a stored result, and these are some of them.
     """
 
@@ -111,6 +113,7 @@ class _Shared:
         self.has_counted_changes = not cached.guard
         self.unrelated: Unrelated = set()
         self.noted: set[Read] = set()
+        self.remembered: RememberedFiles | None = None
         self.found = 0
         self.stored_rows: deque[RowSnapshot] = deque(maxlen=STORED_ROWS)
 
@@ -172,6 +175,7 @@ class CachedCalls:
         self._watch = ReadWatch.current()  # It observes which variables and files the calls read.
         self._reads = self._watch.of_cache(cached.name)  # It has those of this cache.
         self._reads.has_news = True
+        self._reads.remembered = self._shared.remembered = self._shared.remembered or self._reads.remembered
         if cached.noted_reads >= MAX_NOTED_READS:
             self._reads.most_files = 0
         on_shared_write = partial(self._watch.note_write, is_noted_elsewhere=True)
@@ -558,7 +562,7 @@ class CachedCalls:
         # A call that is made again after its row has been given up has no record.
         running = {key: self._reads.rows.get(key) or self._files.begun(misses[key].row) for key in fresh}
         for one in running.values():
-            self._reads.add_lone_files(one)
+            self._reads.remembered.give_to(one)
         programs = self._watch.lacked_programs(self._reads)
         files = {key: self._files.ended(running[key], results[key]) + programs for key in fresh}
         self._note_reads()

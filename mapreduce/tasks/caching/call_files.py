@@ -5,7 +5,7 @@ the file                                                the result gets
 ======================================================  =====================================================
 the call uses it, and the row names it (`read_watch`)   its digest, or that it is missing
 a text of the row is its path, and it is no job input   likewise
-the call has used it for an earlier row that names it   likewise, since the function may remember it
+the call has used it for an earlier row that names it   likewise; see `remembered_files`
 the call has created or replaced it                     its name, if the result names it
 likewise, but on a peer that does not share it          its name, if it is new, or named by the row or result
 ======================================================  =====================================================
@@ -31,7 +31,7 @@ from xxhash import xxh3_128_hexdigest
 from mapreduce.system.changes.digest_cache import fast_digest
 from mapreduce.system.changes.stamps import TICK_NS, is_recent
 from mapreduce.system.sharing.paths import is_below
-from mapreduce.tasks.caching.carried_files import LEFT, NAMED, OUTPUT, USED, RowFile
+from mapreduce.tasks.caching.carried_files import LEFT, NAMED, OUTPUT, RowFile
 from mapreduce.tasks.caching.client_paths import ClientPaths
 from mapreduce.tasks.caching.named_by_rows import is_named_by, texts_in
 from mapreduce.tasks.noticing import hooks
@@ -100,12 +100,14 @@ class RowInFlight:
         row: The function has got it.
         began_ns: The call has begun at this time.
         files: It has each as it was at its first use, by its absolute path.
+        own_shapes: The call has used files of these shapes itself; see `remembered_files`.
     """
 
     def __init__(self, row: Any) -> None:
         self.row = row
         self.began_ns = time.time_ns()
         self.files: dict[str, _Before] = {}
+        self.own_shapes: set[frozenset[str]] = set()
 
     def add(self, path: str, name: str, role: str) -> None:
         """Note a file. Its first use decides whether it is an `OUTPUT`."""
@@ -131,15 +133,12 @@ class CallFiles:
         # These inputs have wildcards.
         self._patterns = [one for one in self._inputs if re.search(r"[*?[]", one)]
         self._on_shared_write = on_shared_write
-        self._earlier: dict[str, RowFile] = {}  # These belong to the latest rows, by their absolute paths.
-        self._by_stem: dict[str, str] = {}  # It has the paths of those that a call has used.
+        self._earlier: set[str] = set()  # These absolute paths belong to the latest rows.
 
     def begun(self, row: Any) -> RowInFlight:
         """A row is about to be passed to the function."""
         running = RowInFlight(row)
         for text in texts_in(row, with_numbers=False):
-            if (path := self._by_stem.get(text)) is not None:
-                running.add(path, self._earlier[path].name, USED)
             if (_is_file(text) or _seems_path(text)) and not self._is_input(text):
                 running.add(text, self._paths.name_of(text), NAMED)
         return running
@@ -163,7 +162,7 @@ class CallFiles:
                     self._on_shared_write(before.name)
             if not is_output:
                 files.append(described(path, before.name, before.role))
-                self._remember(path, files[-1])
+                self._remember(path)
         outputs = dict.fromkeys(self._outputs(running, result, written))
         files += [RowFile(name, OUTPUT, "", []) for name in outputs if self._paths.is_users(name)]
         of_row = [name for path, name in written.items() if _is_output_of(running, path) and _is_file(path)]
@@ -182,14 +181,10 @@ class CallFiles:
             if path in written or (is_new and path not in running.files and not self._is_input(text)):
                 yield self._paths.name_of(text)
 
-    def _remember(self, path: str, file: RowFile) -> None:
+    def _remember(self, path: str) -> None:
         if len(self._earlier) >= MAX_REMEMBERED:
             self._earlier.clear()
-            self._by_stem.clear()
-        self._earlier[path] = file
-        if file.role == USED and file.digest:
-            self._by_stem[os.path.basename(path).partition(".")[0]] = path
-            self._by_stem[os.path.basename(path)] = path
+        self._earlier.add(path)
 
     def _is_input(self, path: str) -> bool:
         name = self._paths.name_of(path)

@@ -12,26 +12,30 @@ from itertools import islice
 from pathlib import PurePath
 from posixpath import basename, dirname, normpath
 
-__all__ = ["is_named_by", "is_named_only_by_number", "texts_in"]
+__all__ = ["is_named_by", "names_in", "naming_texts", "texts_in"]
 
 MAX_VALUES = 64  # of one row, the outermost first
 MAX_PATH_CHARS = 4096
 
 
 def is_named_by(rows: Iterable[object], path: str) -> bool:
-    """Whether a text or a whole number in some row is the path's end, its folder, or its name's stem."""
+    """Whether some row has `naming_texts` for a path."""
+    return any(naming_texts(row, path) for row in rows)
+
+
+def naming_texts(row: object, path: str) -> frozenset[str]:
+    """Return the texts and whole numbers of a row that are the path's end, its folder, or its name's stem."""
     path = normpath(path)
     stem = basename(path).partition(".")[0]
     number = re.sub(r"^.*[-_]0*(?=\d+$)|^0+(?=\d+$)", "", stem)
     names = {stem, number, basename(path).rpartition(".")[0], dirname(path), basename(dirname(path))}
-    texts = (normpath(text) for row in rows for text in texts_in(row, with_numbers=True))
-    return any(text in names or f"/{path}".endswith(f"/{text.lstrip('/')}") for text in texts)
+    texts = names_in(row)
+    return frozenset(text for text in texts if text in names or f"/{path}".endswith(f"/{text.lstrip('/')}"))
 
 
-def is_named_only_by_number(rows: Iterable[object], path: str) -> bool:
-    """Whether the rows, which name a path, do so by nothing but digits."""
-    words = [text for row in rows for text in texts_in(row, with_numbers=False) if not text.isdecimal()]
-    return not is_named_by(words, path)
+def names_in(row: object) -> set[str]:
+    """Return all by which a row may name a file."""
+    return set(map(normpath, texts_in(row, with_numbers=True)))
 
 
 def texts_in(row: object, *, with_numbers: bool) -> Iterator[str]:

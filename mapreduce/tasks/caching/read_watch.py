@@ -10,7 +10,7 @@ The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its 
 - otherwise for none, so the function that parses a stored answer may read what it likes.
 
 A file that the row of the call names belongs to that row (`call_files`), and so does any other once the
-version has many. One that only a number names also belongs to later rows, until they use others like it.
+version has many. It may belong to later rows too (`remembered_files`).
 The rest belong to the version. Left out are API keys, the files of the machine and of installed packages,
 side files, and what was written since the job began.
 
@@ -35,6 +35,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import product
 from types import FrameType
 from typing import Any, NamedTuple
 from urllib.parse import unquote
@@ -47,7 +48,7 @@ from mapreduce.system.sharing.paths import is_below
 from mapreduce.tasks.caching.call_files import RowInFlight, has_program, stamp_of
 from mapreduce.tasks.caching.carried_files import OUTPUT, PROGRAM, USED, RowFile
 from mapreduce.tasks.caching.client_paths import ClientPaths
-from mapreduce.tasks.caching.named_by_rows import is_named_by, is_named_only_by_number
+from mapreduce.tasks.caching.named_by_rows import is_named_by
 from mapreduce.tasks.caching.read_states import (
     PRESENT,
     is_secret,
@@ -69,6 +70,7 @@ from mapreduce.tasks.caching.reads import (
     WRITTEN,
     Read,
 )
+from mapreduce.tasks.caching.remembered_files import RememberedFiles
 from mapreduce.tasks.calls.call_runners import running_keys
 from mapreduce.tasks.noticing import frame_owners, hooks, notices
 from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
@@ -88,7 +90,6 @@ _CONTENT = re.compile(r'[\n"]|^.{256}')
 # These say how a machine connects or computes, and not what.
 _OF_MACHINE = re.compile(r"(?i)proxy|^ssl|_ca_bundle$|_threads$|^tz$")
 _IN_HIDDEN_FOLDER = re.compile(r"(^|/)\.(?!\./)[^/]+/")
-_DIGITS = re.compile(r"\d+")
 _CODE = (".py", ".pyc", ".so")
 _SQLITE_MODULES = ("sqlite3", "sqlite3.dbapi2", "_sqlite3")
 _READING = (
@@ -141,7 +142,7 @@ class CallReads:
     Attributes:
         rows: It has the rows of the calls in flight, by their keys.
         found: It has each state by kind and name.
-        numbered: It has the only file of each name, but for digits, that a row has named; None for several.
+        remembered: Its function may still have these files of earlier rows.
         programs: Its calls have tried to start these, which this peer lacks.
         has_news: `found` has changed since `ReadWatch.news` was last called.
         most_files: Further files of its calls belong to their rows.
@@ -150,7 +151,7 @@ class CallReads:
     def __init__(self) -> None:
         self.rows: dict[bytes, RowInFlight] = {}
         self.found: dict[tuple[str, str], _Found] = {}
-        self.numbered: dict[str, tuple[str, str] | None] = {}
+        self.remembered = RememberedFiles()
         self.programs: set[str] = set()
         self.has_news = True
         self.most_files = MAX_CALL_FILES
@@ -161,17 +162,6 @@ class CallReads:
         if earlier is not None:
             return (earlier.origin, origin) in _CLOSER_ORIGINS
         return self.count(kind) < MAX_NOTED
-
-    def note_numbered(self, path: str, name: str) -> None:
-        """A row's number has named this file, perhaps by chance, as "prompt_1.txt" that is loaded once."""
-        shape, file = _DIGITS.sub("0", name), (os.path.abspath(path), name)
-        if len(self.numbered) < MAX_NOTED and self.numbered.setdefault(shape, file) != file:
-            self.numbered[shape] = None
-
-    def add_lone_files(self, running: RowInFlight) -> None:
-        """Give a row those of them that have had no like."""
-        for path, name in filter(None, list(self.numbered.values())):
-            running.add(path, name, USED)
 
     def count(self, kind: str) -> int:
         """Count its notes of one kind."""
@@ -455,9 +445,8 @@ class ReadWatch:
             return
         elif naming := _naming(rows, use.path):
             self._give_to(naming, use.path, name)
-            if not missing and is_named_only_by_number([one.row for one in naming], use.path):
-                for user in self._current_users():
-                    user.note_numbered(use.path, name)
+            for user, running in product(self._current_users(), naming):
+                user.remembered.note(running, use.path, name)
         elif missing and is_word:
             self._use_word(missing, origin)
         elif is_folder:

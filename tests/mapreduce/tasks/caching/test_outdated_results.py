@@ -123,6 +123,48 @@ def test_a_file_that_is_loaded_once_counts_for_all_rows_although_the_first_has_i
     assert cached(Ask, rows).calls == ["1"]
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "patterns", [["{lang}.txt"], ["{lang}/system.txt", "{lang}/user.txt"], ["v_{v}.txt"]]
+)
+def test_a_file_that_a_function_remembers_counts_for_later_rows_that_name_it_also_in_later_tasks(patterns):
+    class Ask:
+        def __init__(self):
+            self.prompts = {}
+
+        def __call__(self, row):
+            paid(row)
+            paths = [pattern.format(**row) for pattern in patterns]
+            self.prompts |= {path: Path(path).read_text() for path in paths if path not in self.prompts}
+            return self.prompts[paths[0]]
+
+    def run():
+        return Run(lambda: rr.items(rows, per_task=2).map(Ask, cache="c"))
+
+    rows = [{"text": text, "lang": lang, "v": v} for text in "ab" for lang, v in (("en", 1), ("de", 2))]
+    for row in rows:
+        for pattern in patterns:
+            write(pattern.format(**row), "old")
+    run()
+    write(patterns[0].format(**rows[0]), "newer")
+    edited = run()
+    assert (edited.rows, len(edited.calls)) == (["newer", "old"] * 2, 2)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("pattern", ["talks/{id}.txt", "{folder}/of{id}.txt"])
+def test_a_row_with_a_file_of_its_own_does_not_get_those_of_earlier_rows(pattern):
+    def call(row):
+        return Path(pattern.format(**paid(row))).read_text()
+
+    rows = [{"id": number, "stars": 1, "folder": "prompts"} for number in (1, 2)]
+    for row in rows:
+        write(pattern.format(**row), "old")
+    cached(call, rows)
+    write(pattern.format(**rows[0]), "newer")
+    assert len(cached(call, rows).calls) == 1
+
+
 def test_a_copied_project_and_a_deleted_input_cost_no_call_and_a_rerun_reads_no_file(monkeypatch):
     monkeypatch.setattr(call_files, "is_recent", lambda _: False)
     cached(by_path, PATHS)
