@@ -106,11 +106,11 @@ class Waits:
         return wait_s
 
 
-def waiting_line(step: str, wait_s: float, answer: Answer, reason: str) -> str:
+def waiting_line(subject: str, wait_s: float, answer: Answer, reason: str) -> str:
     """Return what the user is told at a stage's first free wait."""
     if answer.asked_s is None:
-        return f"step {step!r} waits {wait_s:.0f} s, and longer while its service refuses: {reason}"
-    return f"step {step!r} waits {wait_s:.0f} s, and whenever else its service asks (Retry-After): {reason}"
+        return f"{subject} waits {wait_s:.0f} s, and longer while its service refuses: {reason}"
+    return f"{subject} waits {wait_s:.0f} s, and whenever else its service asks (Retry-After): {reason}"
 
 
 def answer_in(error: BaseException, unix_time: float) -> Answer:

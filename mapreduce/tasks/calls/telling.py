@@ -27,19 +27,19 @@ __all__ = ["advise_fallback", "tell_earlier", "tell_outage", "tell_retry", "tell
 def tell_retry(caller: Caller, reason: str) -> None:
     """A call is repeated."""
     if not caller.setup.is_forced and caller.files.is_first_with("failed"):
-        _say(f"step {task.step!r} retries the call at {caller.position()}: {reason}")
+        _say(f"{_subject(caller)} retries the call at {caller.position()}: {reason}")
 
 
 def tell_wait(caller: Caller, wait_s: float, answer: Answer, error: BaseException) -> None:
     """A call has a free wait."""
     if caller.files.is_first_with("refused"):
-        _say(waiting_line(task.step, wait_s, answer, error_line(error)))
+        _say(waiting_line(_subject(caller), wait_s, answer, error_line(error)))
 
 
 def tell_outage(caller: Caller, error: BaseException) -> None:
     """An attempt pauses, since its checks have failed."""
     if caller.files.is_first_with("outage"):
-        _say(f"step {task.step!r} waits, since rows that had worked fail too: {error_line(error)}")
+        _say(f"{_subject(caller)} waits, since rows that had worked fail too: {error_line(error)}")
 
 
 def tell_earlier(caller: Caller, call: FailedCall) -> None:
@@ -51,7 +51,7 @@ def tell_earlier(caller: Caller, call: FailedCall) -> None:
     if caller.setup.limit_s and all(one.overlap != "async" for one in caller.setup.calls):
         advice += ", and your client's own timeout= stops a call without that loss"
     _say(
-        f"step {task.step!r} goes on in another process at {caller.position()} ({call.reason}), "
+        f"{_subject(caller)} goes on in another process at {caller.position()} ({call.reason}), "
         f"so calls that had finished may run again; {advice}"
     )
 
@@ -64,6 +64,12 @@ def advise_fallback(caller: Caller, error: Exception) -> None:
             f"skip:N leaves out a row at the first error of {call.place}, so an outage would drop good "
             "rows; fallback= retries first, and then lets you keep or drop the row"
         )
+
+
+def _subject(caller: Caller) -> str:
+    """Name the user's function if it is the only one, since the planner may have made its step."""
+    calls = caller.setup.calls
+    return str(calls[0]) if len(calls) == 1 else f"step {task.step!r}"
 
 
 def _say(line: str) -> None:

@@ -17,6 +17,7 @@ def test_the_first_retry_is_announced_with_its_row_and_its_error(service, capsys
 
     assert service.threaded(flaky, fallback=print).collect() == NUMBERS
     (line,) = [line for line in capsys.readouterr().err.splitlines() if "retries the call" in line]
+    assert line.startswith("map(")
     assert line.endswith("line 21 (byte 50): ConnectionError: reset")
 
 
