@@ -15,7 +15,7 @@ from mapreduce.reports.traces.live import unpack_live
 from mapreduce.system.masks import Mask
 from mapreduce.system.plain_text import coloured_lines, plain_lines
 from mapreduce.tasks.common.orders import CallReport, TaskDone, TaskError, TaskProgress
-from mapreduce.tasks.noticing.notices import URGENT, WARNING
+from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.parent.child_output import Logged, Printed
 
 __all__ = ["masked"]
@@ -23,6 +23,11 @@ __all__ = ["masked"]
 _T = TypeVar("_T")
 # The engine reads the other fields of this error: the paths of inputs.
 _TEXTS_OF = {"InputNotHere": ("message",)}
+# The client could not restore an ordinary value in these subjects, such as PROD in the name PROD_LIMIT.
+_OF_NAMES = (
+    *(notices.VARIABLE, notices.LIBRARY_VARIABLE, notices.DEFAULT),
+    *(notices.MODULE, notices.PROGRAM, notices.LIBRARY_PROGRAM, notices.PROJECT),
+)
 
 
 def masked(event: _T, mask: Mask) -> _T:
@@ -60,11 +65,19 @@ def masked(event: _T, mask: Mask) -> _T:
 
 
 def _notice(line: str, mask: Mask) -> str:
-    """The client looks for the paths and variables that a notice names, unless it is a warning."""
-    *head, subject = line.split("\t", 3)
-    if head and head[0] not in (WARNING, URGENT):
-        return mask.without_variables(line)
-    return "\t".join([*map(mask.without_variables, head), plain_lines(mask.text(subject))])
+    """The client compares a notice with its machine, so it needs the kind and the mark as they are."""
+    if line.count("\t") < 3:  # it says why a task cannot upload
+        return plain_lines(mask.text(line))
+    kind, host, mark, subject = line.split("\t", 3)
+    if kind in (notices.WARNING, notices.URGENT):
+        subject = plain_lines(mask.text(subject))
+    elif kind in _OF_NAMES:
+        subject = mask.without_secrets(subject)
+    else:  # `masked_paths` restores it
+        subject = mask.without_variables(subject)
+    if kind == notices.URGENT:  # its mark may be a column of the data
+        mark = mask.without_variables(mark)
+    return "\t".join((kind, host, mark, subject))
 
 
 def _measures(measures: bytes, mask: Mask) -> bytes:

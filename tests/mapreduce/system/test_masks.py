@@ -24,7 +24,7 @@ from mapreduce.tasks.attempts.error_lines import MAX_MESSAGE_CHARS, error_line
 from mapreduce.tasks.caching.read_states import is_secret
 from mapreduce.tasks.calls.telling import _say
 from mapreduce.tasks.common.orders import CallReport, TaskDone
-from mapreduce.tasks.noticing.notices import READ, WARNING, Notice
+from mapreduce.tasks.noticing.notices import GLOBBED, PROJECT, READ, VARIABLE, WARNING, Notice
 from mapreduce.tasks.parent.child_output import Printed
 from mapreduce.tasks.parent.masking import masked
 from p2p.messages.specs import are_alike, pack_spec
@@ -156,6 +156,26 @@ def test_a_commands_standard_output_stays_exact_and_its_errors_are_masked(capfd:
 def test_warnings_are_masked_but_not_the_paths_that_the_client_checks() -> None:
     done = TaskDone(0, 1, notices=[Notice(WARNING, KEY).line(), Notice(READ, KEY).line()])
     assert masked(done, own_mask()).notices == [Notice(WARNING, "***").line(), Notice(READ, KEY).line()]
+
+
+@pytest.mark.parametrize(
+    ("value", "notice"),
+    [
+        ("read", Notice(READ, "a.txt")),
+        ("warning", Notice(WARNING, "a task is slow")),
+        ("PROD", Notice(VARIABLE, "PROD_LIMIT")),
+        ("json", Notice(GLOBBED, "in", r"0@.*\.json")),
+        ("/work", Notice(PROJECT, "/work")),
+    ],
+)
+def test_a_value_of_env_spoils_nothing_that_the_client_compares(value: str, notice: Notice) -> None:
+    assert masked(TaskDone(0, 1, notices=[notice.line()]), Mask([value])).notices == [notice.line()]
+
+
+def test_a_value_of_env_is_masked_in_paths_and_a_secret_in_names() -> None:
+    done = TaskDone(0, 1, notices=[Notice(READ, "photos/a").line(), Notice(VARIABLE, KEY).line()])
+    lines = masked(done, Mask(["photos", KEY], [KEY])).notices
+    assert lines == [Notice(READ, "***/a").line(), Notice(VARIABLE, "***").line()]
 
 
 def test_printed_lines_and_the_reasons_of_bad_records_are_masked() -> None:
