@@ -8,6 +8,7 @@ Shell: looks at this machine's files.
 
 from __future__ import annotations
 
+import glob
 import os
 from collections.abc import Mapping
 
@@ -32,11 +33,17 @@ def note_sent(variables: Mapping[str, str]) -> None:
 
 
 def unmasked(path: str) -> str:
-    """Return a path as the task has spelt it, or as it is if no sent value fits."""
-    before, mask, after = path.partition(MASK)
-    if not mask:
-        return path
-    rest_of_name = after.partition(os.sep)[0]
-    fitting = [value for value in reversed(list(_values)) if os.path.lexists(before + value + rest_of_name)]
-    paths = [before + value + after for value in fitting]
-    return next(filter(os.path.lexists, paths), paths[0] if paths else path)
+    """Return a path as the task has spelt it, apart from the masks that no sent value fits."""
+    first, *pieces = path.split(MASK)
+    paths = [first]
+    for number, after in enumerate(pieces, 1):
+        rest_of_name, separator, _ = after.partition(os.sep)
+        fits = os.path.lexists if separator or number == len(pieces) else _begins_a_name
+        starts = [before + value for before in paths for value in reversed(list(_values))]
+        fitting = [start + after for start in starts if fits(start + rest_of_name)]
+        paths = fitting or [before + MASK + after for before in paths]
+    return next(filter(os.path.lexists, paths), paths[0])
+
+
+def _begins_a_name(start: str) -> bool:
+    return any(glob.iglob(glob.escape(start) + "*"))

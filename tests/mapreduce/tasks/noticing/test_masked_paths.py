@@ -13,7 +13,13 @@ from mapreduce.tasks.noticing.masked_paths import note_sent, unmasked
 def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(masked_paths, "_values", {})
-    for name in ("photos/a.jpg", "thumbs/old.jpg", "hunter22/a.jpg", "words-english.txt"):
+    for name in (
+        "photos/a.jpg",
+        "thumbs/old.jpg",
+        "hunter22/a.jpg",
+        "words-english.txt",
+        "photos/english-thumbs",
+    ):
         Path(name).parent.mkdir(exist_ok=True)
         Path(name).touch()
     note_sent({"IN": "photos", "OUT": "thumbs", "LANGUAGE": "english", "PASSWORD": "hunter22"})
@@ -25,6 +31,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         ("***/a.jpg", "photos/a.jpg"),
         ("***/old.jpg", "thumbs/old.jpg"),
         ("words-***.txt", "words-english.txt"),
+        ("***/***-***", "photos/english-thumbs"),
         ("other-***.txt", "other-***.txt"),
     ],
 )
