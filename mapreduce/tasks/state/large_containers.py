@@ -5,7 +5,9 @@ Shell: reads and restores the user's objects.
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import chain, compress, islice
 from typing import Any
 
@@ -108,4 +110,7 @@ def _joined(containers: list[Any]) -> list[Any]:
 
 
 def _values_of(dicts: list[dict[Any, Any]]) -> list[Any]:
-    return _joined(list(map(dict.values, dicts)))
+    """After `move_to_end`, `dict.values` would not have the order of the keys."""
+    if not any(issubclass(kind, OrderedDict) for kind in set(map(type, dicts))):
+        return _joined(list(map(dict.values, dicts)))
+    return _joined([list(map(partial(dict.__getitem__, one), one)) for one in dicts])

@@ -2,7 +2,7 @@
 
 import itertools
 import re
-from collections import Counter, deque, namedtuple
+from collections import Counter, OrderedDict, deque, namedtuple
 from datetime import date
 
 import numpy as np
@@ -164,6 +164,14 @@ def test_a_reset_undoes_state_and_keeps_loads_and_logins():
         after(function, watch=watch, has_connected=True).reset()
         assert (function.seen, function.large) == ({"fly"}, [0] * 1000)
         assert (function.model, function.token, watch.state) == (re.compile("x"), "new", None)
+
+
+def test_a_reset_gives_each_key_of_a_reordered_dict_its_own_value():
+    table = OrderedDict((key, -key) for key in range(100))
+    table.move_to_end(0)
+    before = table.copy()
+    after(Function(lambda f, row: f.table.setdefault(row), table=table)).reset()
+    assert table == before
 
 
 def test_an_iterator_cannot_be_reset():
