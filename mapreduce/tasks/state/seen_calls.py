@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -72,7 +73,7 @@ class Calls:
     def have_read(self, value: Any) -> bool:
         """Whether most texts of a value stand in the `other_files`; or most numbers, if it has no text."""
         texts, numbers = _sample_of(value)
-        sought = texts or [f"{number:g}" for number in numbers]
+        sought = texts or [f"{number:g}" for number in numbers if abs(number) <= sys.float_info.max]
         return 2 * sum(text in self._contents for text in sought) > len(sought)
 
     @cached_property

@@ -61,6 +61,7 @@ def once(name, value):
         (lambda f, row: setattr(f, "x", f.x or row), None),
         (lambda f, row: setattr(f, "x", f.x or namedtuple("Row", row)), None),
         (lambda f, row: setattr(f, "x", True), False),
+        (lambda f, row: setattr(f, "x", f.x or 1 << 2048), None),
         (lambda f, row: next(f.x), itertools.count()),
         (lambda f, row: next(f.x), itertools.cycle("ab")),
         (lambda f, row: f.x.fill(len(row)), np.zeros(3)),
