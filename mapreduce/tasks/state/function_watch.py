@@ -33,7 +33,7 @@ __all__ = ["TIME_RATIO", "FunctionWatch", "Logins"]
 
 # The calls run so many times as long as the looks at them.
 TIME_RATIO = 100
-# Up to this size, large containers are compared whole at the end of every task.
+# Up to this size, or if the code may fill one, large containers are compared whole at the end of every task.
 ALWAYS_COMPARED = 20_000
 # With these, code may put rows into a library's object.
 _FILLING = CHANGING_METHODS | {"execute", "executemany", "feed", "fit", "partial_fit", "put", "write"}
@@ -214,6 +214,25 @@ class FunctionWatch:
 
         return effects_of(root for _, root in self._roots) is Effects.NONE
 
+    @cached_property
+    def _gathered_names(self) -> list[str]:
+        from mapreduce.packing.user_code.state.row_state import gathered_names
+
+        try:
+            return [name for _, root in self._roots for name in gathered_names(root)]
+        except Exception:  # any object may have a class that raises anything
+            return [""]
+
+    def _may_fill_large(self) -> bool:
+        """Whether the code may change a large container for some row, maybe through a local variable."""
+        if not self._gathered_names:
+            return False
+        large = [holder.name for holder in self.snapshot.holders if holder.size]
+        names = {name for holder in self.snapshot.holders for name, _ in holder.parts()}
+        return any(
+            name not in names or any(one.startswith(name) for one in large) for name in self._gathered_names
+        )
+
     def _changes(self, *, is_whole: bool) -> list[Change]:
         began_at = monotonic()
         changes = self.snapshot.changes(is_whole=is_whole)
@@ -222,7 +241,9 @@ class FunctionWatch:
         return [change for change in changes if change.place not in self._undone]
 
     def _may_compare_all(self, is_end: bool) -> bool:
-        if is_end and (not self._has_compared_all or self.snapshot.size <= ALWAYS_COMPARED):
+        if is_end and (
+            not self._has_compared_all or self.snapshot.size <= ALWAYS_COMPARED or self._may_fill_large()
+        ):
             self._has_compared_all = True
             return True
         return monotonic() >= self._compare_all_at

@@ -4,12 +4,15 @@ import itertools
 import re
 from collections import Counter, OrderedDict, deque, namedtuple
 from datetime import date
+from math import inf
 
 import numpy as np
 import pytest
 
 from mapreduce.errors import JobDefinitionError
+from mapreduce.tasks.state import function_watch
 from mapreduce.tasks.state.function_watch import ALWAYS_COMPARED, FunctionWatch
+from mapreduce.tasks.state.large_containers import Large
 from mapreduce.tasks.state.seen_calls import Calls
 from mapreduce.tasks.state.watched_functions import Rule, Watched
 
@@ -185,6 +188,43 @@ def test_an_iterator_cannot_be_reset():
 def test_a_huge_container_is_compared_whole_at_the_end_of_the_first_task():
     size = 10 * ALWAYS_COMPARED
     assert state_of(lambda f, row: f.x.__setitem__(size // 2 + 1, row), x=[0] * size) == "self.x"
+
+
+@pytest.mark.parametrize("form", ["closure", "class"])
+def test_a_huge_container_that_the_code_may_fill_is_compared_at_the_end_of_each_task(form, monkeypatch):
+    monkeypatch.setattr(function_watch, "TIME_RATIO", inf)
+    used = [False] * 2 * ALWAYS_COMPARED
+
+    def mark(row):
+        if row == "eel":
+            used[700] = True
+
+    class Marker:
+        def __init__(self):
+            self.used = [False] * 2 * ALWAYS_COMPARED
+
+        def __call__(self, row):
+            if row == "eel":
+                self.used[700] = True
+
+    function = mark if form == "closure" else Marker()
+    watch = watch_of(mark if form == "closure" else Marker)
+    watch.begin_anew(None if form == "closure" else function)
+    assert after(function, ["ant"], watch).state is None
+    assert after(function, ["eel"], watch).state.name.endswith("used")
+
+
+def test_a_huge_table_beside_a_small_counter_is_not_compared_for_each_task(monkeypatch):
+    monkeypatch.setattr(function_watch, "TIME_RATIO", inf)
+    table, counts = [0] * 2 * ALWAYS_COMPARED, Counter()
+
+    def count(row):
+        counts[row] += 1 + table[0]
+
+    watch = after(count, watch=watch_of(count, Rule.OF_TASK))
+    watch.reset()
+    monkeypatch.delattr(Large, "_is_unchanged")
+    assert after(count, watch=watch).state.name == "counts"
 
 
 @pytest.mark.parametrize(
