@@ -178,8 +178,8 @@ def _usual_dict(fields: dict[Any, Any]) -> Any:
 
 
 def _usual_tuple(row: tuple[Any, ...]) -> Any:
-    fields = _usual_dict(dict(enumerate(row)))
-    return fields and tuple(fields.values())
+    items = _usual_dict(dict(enumerate(row)))
+    return None if items is None else tuple(items.values())
 
 
 def _usual_record(record: Any) -> Any:

@@ -12,6 +12,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.interfaces.datasets.reused_rows import as_given
+from mapreduce.records import compiled
 
 SCORES = [3, 9, *range(8)] * 30
 Pair = namedtuple("Pair", "key value")
@@ -139,3 +140,8 @@ def test_no_row_beyond_a_batch_is_read():
     source = iter(range(10))
     assert next(as_given(source, 2)) == 0
     assert next(source) == 2
+
+
+def test_an_empty_tuple_stays_a_tuple(monkeypatch):
+    monkeypatch.setattr(compiled, "core", None)
+    assert list(as_given(iter([()]))) == [()]
