@@ -10,13 +10,14 @@ Shell: tells objects apart by their ids.
 
 from __future__ import annotations
 
+import dataclasses
 import sys
 from array import array
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from copy import copy
-from functools import cache
+from functools import cache, lru_cache
 from itertools import chain, islice
 from operator import is_, methodcaller
 from types import ModuleType, SimpleNamespace
@@ -136,7 +137,8 @@ class _Copier:
                 if type(item) not in ATOMS:
                     base.__setitem__(new, at, self._copied(item, copies, depth))
         elif not isinstance(new, set | bytearray | array):
-            for name in getattr(new, "__dataclass_fields__", None) or list(vars(new)):
+            kind: Any = type(new)
+            for name in _field_names(kind) if _is_record(kind) else list(vars(new)):
                 if type(item := getattr(new, name, None)) not in ATOMS:
                     object.__setattr__(new, name, self._copied(item, copies, depth))
 
@@ -192,10 +194,17 @@ def _usual_record(record: Any) -> Any:
 
 def _frozen_record(record: Any) -> Any:
     """One that cannot change stays itself, as a constant that is compared with `is` must."""
-    for name in record.__dataclass_fields__:
+    kind: Any = type(record)
+    for name in _field_names(kind):
         if type(getattr(record, name, None)) not in ATOMS:
             return None
     return record
+
+
+@lru_cache
+def _field_names(kind: Any) -> tuple[str, ...]:
+    """`__dataclass_fields__` also has the constants of the class."""
+    return tuple(field.name for field in dataclasses.fields(kind))
 
 
 def _is_frozen(kind: Any) -> bool:

@@ -5,6 +5,7 @@ from collections import OrderedDict, UserDict, deque, namedtuple
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
+from typing import ClassVar
 
 import numpy as np
 import pandas as pd
@@ -145,3 +146,15 @@ def test_no_row_beyond_a_batch_is_read():
 def test_an_empty_tuple_stays_a_tuple(monkeypatch):
     monkeypatch.setattr(compiled, "core", None)
     assert list(as_given(iter([()]))) == [()]
+
+
+@pytest.mark.parametrize("options", [{"frozen": True}, {"slots": True}])
+def test_a_constant_of_a_dataclass_is_no_field_of_its_rows(options):
+    @dataclass(**options)
+    class Labelled:
+        scores: list
+        LABELS: ClassVar[tuple] = ("good", "bad")
+
+    (found,) = as_given(iter([Labelled([1])]))
+    assert found == Labelled([1])
+    assert "LABELS" not in getattr(found, "__dict__", ())
