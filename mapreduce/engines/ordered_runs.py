@@ -9,7 +9,7 @@ Shell: looks at the user's functions, and runs jobs.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set, ValuesView
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -117,9 +117,14 @@ def why_only_once(job: PlannedJob, found: StateFound) -> str:
 
 
 def _why_not(inputs: Sequence[str], options: Mapping[str, Any]) -> str:
-    if "-" in inputs or any(isinstance(options.get(name), Iterator) for name in ("lines", "records")):
+    if "-" in inputs or not all(_can_be_read_again(options.get(name)) for name in ("lines", "records")):
         return "its input can be read only once"
     return "it has a job id" if options.get("job_id") else ""
+
+
+def _can_be_read_again(given: object) -> bool:
+    """Any other iterable may wrap an iterator, as a progress bar does."""
+    return given is None or isinstance(given, Sequence | Set | ValuesView) or hasattr(given, "__array__")
 
 
 def _is_of_dataset(job: PlannedJob) -> bool:

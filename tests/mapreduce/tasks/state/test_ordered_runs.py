@@ -265,3 +265,18 @@ def test_a_reducer_behind_whole_files_gets_all_keys_and_repeats_no_effect(path, 
     ranks = rr.read(path, whole_files=True).map(send).group(rank, partitions=3).collect()
     assert sorted(place for _, place in ranks) == list(range(1, len(DISTINCT) + 1))
     assert (tmp_path / "sent").read_text() == "x" * len(LINES)
+
+
+@pytest.mark.slow
+def test_a_job_does_not_run_again_on_records_that_may_be_used_up():
+    class ProgressBar:
+        def __init__(self, records):
+            self.records = records
+
+        def __iter__(self):
+            yield from self.records
+
+    is_new = first_sight()
+    job = rr.Job(lambda line: [(line, is_new(line))])
+    with pytest.raises(rr.TaskFailed, match="can be read only once"):
+        job.run(records=ProgressBar(iter(LINES)), workers=1)
