@@ -18,6 +18,7 @@ from mapreduce.context import task
 from mapreduce.errors import Cause, JobError, TaskFailed
 from mapreduce.instances import instance_of
 from mapreduce.job import identity
+from mapreduce.job_checks import takes_pairs
 from mapreduce.plan import execution_order
 from mapreduce.planned import PlannedJob, PlannedStep
 
@@ -139,7 +140,7 @@ def _in_order(steps: Mapping[str, PlannedStep], name: str, kind: str) -> dict[st
     assert step.mapper is not None, "it has shown the state"
     first_name = f"{name[:_NAME_CHARS]}-rows"
     first = PlannedStep(
-        mapper=_gather,
+        mapper=_gather_pair if takes_pairs(step) else _gather,
         reducer=identity,
         partitions=1,
         pieces=1,
@@ -160,6 +161,11 @@ def _gather(*record: Any) -> list[tuple[None, bytes]]:
     from mapreduce.records.values.pickled import pickle_of
 
     return [(None, pickle_of((task.input_path, record)))]
+
+
+def _gather_pair(key: Any, value: Any) -> list[tuple[None, bytes]]:
+    """With `records=`, only a mapper's arguments say that they are pairs."""
+    return _gather(key, value)
 
 
 @dataclass(frozen=True, slots=True)

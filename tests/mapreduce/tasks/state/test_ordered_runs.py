@@ -280,3 +280,11 @@ def test_a_job_does_not_run_again_on_records_that_may_be_used_up():
     job = rr.Job(lambda line: [(line, is_new(line))])
     with pytest.raises(rr.TaskFailed, match="can be read only once"):
         job.run(records=ProgressBar(iter(LINES)), workers=1)
+
+
+@pytest.mark.slow
+def test_a_mapper_with_state_gets_given_records_as_pairs():
+    is_new = first_sight()
+    job = rr.Job(lambda line, one: [(line, one)] if is_new(line) else [])
+    with job.run(records=[(line, 1) for line in LINES], workers=1) as result:
+        assert list(result) == [(line, 1) for line in DISTINCT]
