@@ -12,6 +12,7 @@ import sys
 from collections.abc import Callable, Mapping, Sequence, Set, ValuesView
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from mapreduce.context import task
@@ -138,7 +139,8 @@ def _in_order(steps: Mapping[str, PlannedStep], name: str, kind: str) -> dict[st
     if kind == "reduce":
         return {**steps, name: replace(step, partitions=1, partitioner=None)}
     assert step.mapper is not None, "it has shown the state"
-    first_name = f"{name[:_NAME_CHARS]}-rows"
+    names = (f"{name[:_NAME_CHARS]}-rows{number or ''}" for number in count())
+    first_name = next(one for one in names if one not in steps)
     first = PlannedStep(
         mapper=_gather_pair if takes_pairs(step) else _gather,
         reducer=identity,

@@ -288,3 +288,15 @@ def test_a_mapper_with_state_gets_given_records_as_pairs():
     job = rr.Job(lambda line, one: [(line, one)] if is_new(line) else [])
     with job.run(records=[(line, 1) for line in LINES], workers=1) as result:
         assert list(result) == [(line, 1) for line in DISTINCT]
+
+
+@pytest.mark.slow
+def test_the_step_that_gathers_rows_replaces_none_of_the_users(path):
+    is_new = first_sight()
+    steps = {
+        "new": rr.Step(mapper=lambda line: [(line, "new")] if is_new(line) else []),
+        "new-rows": rr.Step(mapper=lambda line: [(line, "any")]),
+        "both": rr.Step(after=("new", "new-rows"), reducer=lambda line, tags: [(line, list(tags))]),
+    }
+    with rr.Job(steps=steps).run([path], split_bytes=60, workers=1) as result:
+        assert dict(result) == {line: ["new", "any", "any"] for line in DISTINCT}
