@@ -304,7 +304,9 @@ def _tried_rows(
     assert isinstance(first, Read)
     if any(path.startswith("peers:") for path in first.inputs.paths):  # no one task can count their records
         return None
-    may_repeat = not work.unrepeatable
+    # Only repeated trials may get a part of the items: continued ones take its end for that of the input.
+    nodes = in_order([node], lambda one: one.parents[:1])
+    may_repeat = any(isinstance(one, Mapped) and one.stage.cached for one in nodes) and not work.unrepeatable
     if first.inputs.items is not None and may_repeat:
         work.resolved[first] = _some_items(first, first.inputs.items, Window(0, 1), _batch_rows(node))
     planned = work.planned(Action(lambda compiler, flows: compiler.first_rows(flows[0], count)))

@@ -300,3 +300,10 @@ def test_the_step_that_gathers_rows_replaces_none_of_the_users(path):
     }
     with rr.Job(steps=steps).run([path], split_bytes=60, workers=1) as result:
         assert dict(result) == {line: ["new", "any", "any"] for line in DISTINCT}
+
+
+def test_take_goes_beyond_the_first_task_of_items_if_its_threads_may_be_repeated():
+    begun = []
+    calls = rr.items(LINES).map(lambda line: begun.append(line) or line, threads=True, backups=True)
+    with rr.session(inline=True):
+        assert calls.take(5) == LINES[:5]
