@@ -13,7 +13,8 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.concurrency import limit_of_maps, limit_of_reduces
-from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain, RecordChain, TableChain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.planned import PlannedStep
 from mapreduce.system.warning_lines import forget_warnings

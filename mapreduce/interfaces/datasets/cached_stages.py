@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.context import task
-from mapreduce.interfaces.datasets.chains import Stage, as_csv_rows
+from mapreduce.interfaces.datasets.chain_stages import Stage, as_csv_rows
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.calls.current import current_caller

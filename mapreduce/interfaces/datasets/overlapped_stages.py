@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.context import task
 from mapreduce.errors import InputError
 from mapreduce.instances import instance_of
-from mapreduce.interfaces.datasets.chains import BATCH_ROWS, Stage, as_csv_rows
+from mapreduce.interfaces.datasets.chain_stages import BATCH_ROWS, Stage, as_csv_rows
 from mapreduce.records.values.memory_sizes import next_chunk
 from mapreduce.tasks.calls.call_runners import loop_of_process
 from mapreduce.tasks.calls.current import current_caller

@@ -15,7 +15,7 @@ from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.calls.inner_calls import inner_call
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.chains import Stage
+    from mapreduce.interfaces.datasets.chain_stages import Stage
 
 __all__ = ["applied_to_tables", "watched_tables"]
 

@@ -443,6 +443,7 @@ class TableReducer:
         return [self.call]
 
     def __call__(self, table: Any) -> Iterator[Any]:
-        from mapreduce.interfaces.datasets.chains import Stage, TableChain
+        from mapreduce.interfaces.datasets.chain_stages import Stage
+        from mapreduce.interfaces.datasets.chains import TableChain
 
         return TableChain((Stage(self.call),))(table)

@@ -11,7 +11,8 @@ from unittest.mock import patch
 
 from mapreduce.context import task
 from mapreduce.errors import JobError
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.verb_functions import JoinSide, joined_pair
 from mapreduce.records import compiled

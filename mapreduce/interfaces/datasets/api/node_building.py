@@ -18,7 +18,8 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.instances import async_kind
 from mapreduce.interfaces.datasets import verb_functions
 from mapreduce.interfaces.datasets.api import verbs
-from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain, RecordChain
 from mapreduce.interfaces.datasets.functions import Call, Definition, accepts, caller
 from mapreduce.interfaces.datasets.logical.nodes import Form, Grouped, Joined, Mapped, Node
 from mapreduce.interfaces.datasets.table_layouts import check_kept_rows

@@ -26,7 +26,8 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.errors import JobDefinitionError
 from mapreduce.interfaces.datasets import named_columns
 from mapreduce.interfaces.datasets import verb_functions as of_tasks
-from mapreduce.interfaces.datasets.chains import Stage, without_path
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import without_path
 from mapreduce.interfaces.datasets.compiling.flows import csv_readers
 from mapreduce.interfaces.datasets.functions import Call, Definition, caller
 from mapreduce.interfaces.datasets.logical.nodes import (

@@ -26,7 +26,8 @@ from operator import itemgetter
 from typing import TYPE_CHECKING
 
 from mapreduce.errors import InputError, JobError
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.columns.guessed import Guess
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns
 from mapreduce.interfaces.datasets.functions import Call

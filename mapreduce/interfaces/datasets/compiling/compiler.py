@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.interfaces.datasets.chains import Chain, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain, TableChain
 from mapreduce.interfaces.datasets.columns.expected import expected_columns
 from mapreduce.interfaces.datasets.columns.guessed import giving_way, note_stored_guesses
 from mapreduce.interfaces.datasets.compiling.flows import (

@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.logical.nodes import Read
 from mapreduce.interfaces.datasets.rules.unused_columns import first_columns_read
 from mapreduce.interfaces.datasets.verb_functions import counted_table

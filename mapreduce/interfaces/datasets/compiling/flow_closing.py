@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from mapreduce.interfaces.datasets.chain_outputs import Gives
-from mapreduce.interfaces.datasets.chains import Chain, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain, TableChain
 from mapreduce.interfaces.datasets.columns.guessed import Untyped
 from mapreduce.interfaces.datasets.compiling.flows import (
     Flow,

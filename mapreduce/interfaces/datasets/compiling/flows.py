@@ -12,7 +12,8 @@ from decimal import Decimal
 from typing import Any
 
 from mapreduce.interfaces.datasets.chain_outputs import Gives
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.logical.nodes import (
     Form,
     Node,

@@ -10,7 +10,8 @@ from dataclasses import replace
 from typing import Any
 
 from mapreduce.interfaces.datasets.chain_outputs import Gives
-from mapreduce.interfaces.datasets.chains import PicklingReducer, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import PicklingReducer, TableChain
 from mapreduce.interfaces.datasets.columns.guessed import guessed_in, note_stored_guesses
 from mapreduce.interfaces.datasets.compiling.flow_closing import FlowClosing
 from mapreduce.interfaces.datasets.compiling.flows import (

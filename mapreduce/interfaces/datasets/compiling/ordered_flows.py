@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from mapreduce.context import task
-from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.compiling.flows import Flow
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Grouped, Node

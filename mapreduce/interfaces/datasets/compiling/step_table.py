@@ -10,7 +10,8 @@ from dataclasses import replace
 from itertools import count
 from typing import Any
 
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.compiling.exact_rows import with_exact_rows
 from mapreduce.interfaces.datasets.compiling.first_readers import first_reader
 from mapreduce.interfaces.datasets.compiling.flows import (

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from mapreduce.engines.kept.versions import version_of
 from mapreduce.errors import JobDefinitionError
-from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.functions import Call
 
 __all__ = ["check_cache_names"]

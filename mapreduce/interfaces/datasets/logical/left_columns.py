@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.compiling.flows import has_columns, is_plain_file
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Kept, Mapped, Node, Read, Summary

@@ -20,7 +20,7 @@ from weakref import ref
 from mapreduce.planned import Keep, PlannedJob, PlannedStep
 
 if TYPE_CHECKING:
-    from mapreduce.interfaces.datasets.chains import Stage
+    from mapreduce.interfaces.datasets.chain_stages import Stage
     from mapreduce.interfaces.datasets.columns.known import Columns
     from mapreduce.interfaces.datasets.functions import Call, Definition
     from mapreduce.interfaces.datasets.logical.row_changes import RowChange

@@ -5,7 +5,8 @@ Shell: looks at the user's functions.
 
 from __future__ import annotations
 
-from mapreduce.interfaces.datasets.chains import Chain, Stage, TableChain
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain, TableChain
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.step_graph import is_aggregate, readers_of, stages_of
 from mapreduce.interfaces.datasets.verb_functions import (

@@ -26,7 +26,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side

@@ -8,7 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from mapreduce.interfaces.datasets.chains import RecordChain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import RecordChain
 from mapreduce.planned import PlannedJob, PlannedStep
 
 __all__ = ["is_aggregate", "joins_of", "readers_of", "stages_of", "with_steps"]

@@ -42,7 +42,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from mapreduce.interfaces.datasets.chains import Stage, TableChain
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import TableChain
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.rules.plain_functions import Work
 from mapreduce.interfaces.datasets.rules.row_order import is_top, with_inner_order

@@ -11,7 +11,8 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from mapreduce.interfaces.datasets import verb_functions
-from mapreduce.interfaces.datasets.chains import Chain, RecordChain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain, RecordChain
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_shared_url

@@ -29,7 +29,8 @@ from typing import Any
 from mapreduce.context import task
 from mapreduce.errors import BadValue, SlicesNotJoined
 from mapreduce.interfaces.datasets.chain_outputs import FORMS, Gives
-from mapreduce.interfaces.datasets.chains import DEALT, Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import DEALT, Chain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.row_loops import count_dropped
 from mapreduce.interfaces.datasets.slicing import borders

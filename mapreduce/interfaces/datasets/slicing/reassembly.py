@@ -17,7 +17,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.slicing import borders
 from mapreduce.interfaces.datasets.verb_functions import each_value, key_as_partition

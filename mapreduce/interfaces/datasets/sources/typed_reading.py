@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.interfaces.datasets.api.dataset import Dataset, Row, read
 from mapreduce.interfaces.datasets.api.other_keywords import check_keywords
-from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.columns.guessed import with_guesses
 from mapreduce.interfaces.datasets.columns.in_folders import FolderColumns
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns, columns_of

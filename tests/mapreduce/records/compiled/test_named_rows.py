@@ -12,7 +12,7 @@ from unittest.mock import patch
 import pytest
 
 from mapreduce.context import task
-from mapreduce.interfaces.datasets.chains import Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.records import compiled
 from mapreduce.steps.row_lookup import RowLookup

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from mapreduce.interfaces.datasets.cached_stages import CachedStage
-from mapreduce.interfaces.datasets.chains import Chain, Stage
+from mapreduce.interfaces.datasets.chain_stages import Stage
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.planned import PlannedStep
 from mapreduce.reports.report.cache_hint import CacheHint
