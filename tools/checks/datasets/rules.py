@@ -23,7 +23,7 @@ import ringreduce as rr
 
 from mapreduce.interfaces.datasets.planning import RULES, Plan, plan
 from mapreduce.interfaces.datasets.rules import small_sides
-from mapreduce.interfaces.datasets.running import groundwork
+from mapreduce.interfaces.datasets.running import reruns
 from tools.checks.datasets.chains import ENGINES
 from tools.checks.datasets.rule_programs import Program, checked, is_large
 
@@ -48,7 +48,7 @@ def _run(session: rr.Session, seed: int, without: frozenset[str]) -> tuple[Progr
 
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(session, "rules_off", without))
-        stack.enter_context(mock.patch.object(groundwork, "plan", noted))
+        stack.enter_context(mock.patch.object(reruns, "plan", noted))
         stack.enter_context(mock.patch.object(small_sides, "MIN_RATIO", 3))
         if is_large(seed):
             stack.enter_context(mock.patch("mapreduce.plan.BYTES_PER_JOINED_PIECE", 16))

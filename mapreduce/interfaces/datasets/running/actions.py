@@ -37,19 +37,11 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.interfaces.datasets.planning import Action
 from mapreduce.interfaces.datasets.running import marked_state
-from mapreduce.interfaces.datasets.running.groundwork import (
-    FETCHED,
-    OWN_COUNTERS,
-    STORED,
-    Groundwork,
-    find_layouts,
-    needing_jobs,
-    reads_stdin,
-    stored_rows,
-    uneven_left_rows,
-)
+from mapreduce.interfaces.datasets.running.groundwork import FETCHED, STORED, Groundwork, stored_rows
+from mapreduce.interfaces.datasets.running.job_nodes import find_layouts, needing_jobs, reads_stdin
 from mapreduce.interfaces.datasets.running.plan_runs import run_plan
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
+from mapreduce.interfaces.datasets.running.reruns import OWN_COUNTERS, uneven_left_rows
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import Items, Window
 from mapreduce.packing.user_code.pickles import opened

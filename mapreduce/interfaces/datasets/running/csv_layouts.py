@@ -31,7 +31,8 @@ from mapreduce.interfaces.datasets.logical.nodes import (
     kept,
 )
 from mapreduce.interfaces.datasets.running import actions
-from mapreduce.interfaces.datasets.running.groundwork import Groundwork, needing_jobs
+from mapreduce.interfaces.datasets.running.groundwork import Groundwork
+from mapreduce.interfaces.datasets.running.job_nodes import needing_jobs
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.records.columns.csv_drafts import with_text_names
 from mapreduce.records.columns.plain_rows import check_width, row_of

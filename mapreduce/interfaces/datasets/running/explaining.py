@@ -21,13 +21,8 @@ from mapreduce.interfaces.datasets.planning import Plan
 from mapreduce.interfaces.datasets.rules import small_sides
 from mapreduce.interfaces.datasets.rules.step_graph import stages_of
 from mapreduce.interfaces.datasets.running.disk_line import disk_line
-from mapreduce.interfaces.datasets.running.groundwork import (
-    FETCHED,
-    STORED,
-    Groundwork,
-    needing_jobs,
-    reads_right_itself,
-)
+from mapreduce.interfaces.datasets.running.groundwork import FETCHED, STORED, Groundwork
+from mapreduce.interfaces.datasets.running.job_nodes import needing_jobs, reads_right_itself
 from mapreduce.interfaces.datasets.running.stored_lines import stored_lines
 from mapreduce.interfaces.datasets.sources.source_nodes import items_node
 from mapreduce.interfaces.datasets.verdicts import Division, verdict_of

@@ -1,11 +1,4 @@
-"""Runs the job of an action: first the jobs that it needs, and then itself, again if need be.
-
-The job of a broadcast join may have to run again, if its left rows turn out to disagree on a column of the
-right table; see `logical.left_columns`. Nothing of the first run is visible. So may a
-job whose verbs have kept tables, if those cannot give the answer of Python rows; see
-`api.verbs`. And so may a job with slices, if its rows cannot travel to their join, and one
-whose small table the planner has broadcast; see `rules.small_sides`.
-No second run repeats an effect, or a call of a declared function; see `single_calls`.
+"""Runs the jobs that the job of an action needs first; `reruns` then runs that one.
 
 Shell: runs jobs.
 """
@@ -13,142 +6,57 @@ Shell: runs jobs.
 from __future__ import annotations
 
 import os
-import weakref
-from collections import Counter
-from collections.abc import Callable, Container, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from contextvars import ContextVar
+from collections.abc import Sequence
 from dataclasses import replace
-from functools import cache, cached_property, partial
-from types import MappingProxyType
-from typing import Any, Self, TypeVar
+from typing import Self
 
-from mapreduce.engines.kept.one_action import one_action
-from mapreduce.engines.ordered_runs import NOT_GATHERED, checked_state, refusal
-from mapreduce.errors import (
-    BadKey,
-    BadValue,
-    Cause,
-    InputError,
-    JobDefinitionError,
-    JobError,
-    OutputError,
-    SlicesNotJoined,
-    TaskFailed,
-    UsageError,
-)
+from mapreduce.errors import BadValue
 from mapreduce.interfaces.datasets.columns.misspelt import check_joined_columns
-from mapreduce.interfaces.datasets.compiling.compiler import Compiler
-from mapreduce.interfaces.datasets.compiling.flows import Flow, RightTable, is_plain_file
+from mapreduce.interfaces.datasets.compiling.flows import Flow, RightTable
 from mapreduce.interfaces.datasets.logical.left_columns import may_rename, outline_of
 from mapreduce.interfaces.datasets.logical.nodes import (
     Deferred,
-    Either,
     Form,
     Joined,
     Kept,
     Lease,
     Node,
     Read,
-    United,
     check_caches,
     in_order,
     kept,
     table_calls,
 )
 from mapreduce.interfaces.datasets.logical.row_changes import remember_inputs
-from mapreduce.interfaces.datasets.planning import Action, Plan, plan
-from mapreduce.interfaces.datasets.rules import small_sides
-from mapreduce.interfaces.datasets.rules.facts import Facts, Measure, Weigh
-from mapreduce.interfaces.datasets.rules.order_users import first_order_user
+from mapreduce.interfaces.datasets.planning import Action
 from mapreduce.interfaces.datasets.running import marked_state, single_calls, table_readings
-from mapreduce.interfaces.datasets.running.plan_runs import measured_bytes, run_plan, weighed_table
-from mapreduce.interfaces.datasets.running.rechecking import is_kept
+from mapreduce.interfaces.datasets.running.job_nodes import (
+    find_layouts,
+    needing_jobs,
+    nodes_of_job,
+    reads_right_itself,
+)
+from mapreduce.interfaces.datasets.running.reruns import OWN_COUNTERS, Reruns
 from mapreduce.interfaces.datasets.running.second_actions import note_complete, warn_of_repeats
 from mapreduce.interfaces.sessions.session import Session
-from mapreduce.own_inputs import Window
-from mapreduce.planned import Keep, PlannedStep
-from mapreduce.records import readers
+from mapreduce.planned import Keep
 from mapreduce.records.columns.categories import check_kept
 from mapreduce.records.columns.none_results import check_results
-from mapreduce.records.inputs.recent_listings import listing_once
-from mapreduce.reports.report.result import Result
 from mapreduce.system.work_directory import WorkDirectory
-from mapreduce.tasks.drawing.turns import returnable_turns
-from mapreduce.tasks.state.state_reports import found_in
 
-__all__ = [
-    "FETCHED",
-    "OWN_COUNTERS",
-    "STORED",
-    "Groundwork",
-    "find_layouts",
-    "needing_jobs",
-    "reads_right_itself",
-    "reads_stdin",
-    "stored_rows",
-    "uneven_left_rows",
-]
+__all__ = ["FETCHED", "STORED", "Groundwork", "stored_rows"]
 
-T = TypeVar("T")
-# The counters that broadcast joins keep for us begin so.
-OWN_COUNTERS = "ringreduce: "
-# Sending and decoding so much of a file, needed or not, costs a worker less than waiting for a job.
-SIDE_FILE_BYTES = 1 << 20
 FETCHED: Action[Flow] = Action(lambda compiler, flows: compiler.fetched(flows[0]), takes_any_order=True)
 """The client reads the rows as Python values."""
 STORED: Action[Flow] = Action(lambda compiler, flows: compiler.closed(flows[0]))
 """The rows stay as their last step gives them."""
-_REPEATS = (
-    "A second run would repeat a function that is declared slow or may have side effects; to allow that, "
-    "give it backups=True. A key function takes no options, so compute the key with `map` first"
-)
-_keeps_order: ContextVar[Callable[[], str]] = ContextVar("keeps_order", default=str)
-_compared_later: ContextVar[frozenset[str]] = ContextVar("compared_later", default=frozenset())
-_nodes_of_action: ContextVar[Sequence[Node]] = ContextVar("nodes_of_action", default=())
-_stored_first: ContextVar[Mapping[Node, Kept]] = ContextVar("stored_first", default=MappingProxyType({}))
-
-
-def needing_jobs(
-    session: Session, ends: Sequence[Node], stored: Container[Node] = ()
-) -> list[Joined | Deferred]:
-    """Return the nodes of one job for which other jobs must run before it."""
-    nodes = _nodes_of_job(session, ends, stored)
-    return [one for one in nodes if isinstance(one, Deferred) or (isinstance(one, Joined) and one.broadcast)]
-
-
-def _nodes_of_job(session: Session, ends: Sequence[Node], stored: Container[Node] = ()) -> list[Node]:
-    def parents_of(node: Node) -> tuple[Node, ...]:
-        if node in stored:
-            return ()
-        if (isinstance(node, Kept) and is_kept(session.kept, node)) or isinstance(node, Deferred):
-            return ()
-        return node.parents[:1] if isinstance(node, Joined) and node.broadcast else node.parents
-
-    return [node for node in in_order(ends, parents_of) if node not in stored]
 
 
 def _nodes_of_step(keep: Kept) -> list[Node]:
     return in_order(keep.parents, lambda node: () if isinstance(node, Kept) else node.parents)
 
 
-def find_layouts(session: Session, ends: Sequence[Node], *, writes_parquet: bool = False) -> None:
-    """Learn the columns of a job's Parquet files that this process cannot open."""
-    nodes = _nodes_of_job(session, ends)
-    needs_guesses = writes_parquet or any(isinstance(node, United) for node in nodes)
-    for read in _parquet_reads(nodes):
-        if read.layouts_on_peers is None or (needs_guesses and not read.layouts_on_peers):
-            from mapreduce.interfaces.datasets.running.skipped_files import look_on_peers
-
-            look_on_peers(session, read, needs_guesses=needs_guesses)
-
-
-def _parquet_reads(nodes: Sequence[Node]) -> list[Read]:
-    of_files = (node for node in nodes if isinstance(node, Read) and node.inputs.items is None)
-    return [read for read in of_files if type(read.reader) is readers.Parquet]
-
-
-class Groundwork:
+class Groundwork(Reruns):
     """What the job of an action needs beforehand, and how that job runs. Use it in a `with` statement.
 
     With `feeds_job`, its rows are the right table of a later job. With `shows_parts`, the user gets them by
@@ -162,62 +70,11 @@ class Groundwork:
             once.
     """
 
-    def __init__(
-        self,
-        session: Session,
-        ends: Sequence[Node],
-        *,
-        pickled: bool = False,
-        feeds_job: bool = False,
-        shows_parts: bool = False,
-        stops_behind: Node | None = None,
-    ) -> None:
-        self.rights: dict[Node, RightTable] = {}
-        self.stored = dict(_stored_first.get())
-        self.resolved: dict[Node, Node] = dict(self.stored)
-        self._session = session
-        self._ends = ends
-        self._pickled = pickled or session.pickled
-        self._is_declared = bool(session.options.get("divisible"))
-        self._lease = Lease(())
-        self._stack = ExitStack()
-        self._seen: Counter[str] = Counter()
-        self._picks_from_tables = not reads_stdin(ends)  # that way may need a second run
-        self._may_slice = True
-        self._may_broadcast = True
-        self._feeds_job = feeds_job
-        self._may_skip_files = session.optimizes and not (shows_parts or session.options.get("keep"))
-        self._readings: dict[Node, list[table_readings.Reading]] = {}
-        self._stops_behind = stops_behind
-        self._whole_nodes: list[Node] = []
-        self._of_action = _nodes_of_action.get()  # none, unless this is an earlier job
-        own = cache(partial(first_order_user, ends, self._is_stored, is_take=stops_behind is not None))
-        of_later_jobs = _keeps_order.get()
-        self._keeps_order = lambda: of_later_jobs() or own()
-        self._compared = _compared_later.get().union(*(end.compared_columns for end in ends))
-
-    def _is_stored(self, node: Node) -> bool:
-        return isinstance(node, Kept) and is_kept(self._session.kept, node)
-
-    @contextmanager
-    def planning_earlier_jobs(self) -> Iterator[None]:
-        """Let the jobs that this one needs know which orders it depends on, and what is stored."""
-        order, compared = _keeps_order.set(self._keeps_order), _compared_later.set(self._compared)
-        stored = _stored_first.set(self.stored)
-        nodes = _nodes_of_action.set(self._of_action or self._nodes_to_compute(self._ends))
-        try:
-            yield
-        finally:
-            _nodes_of_action.reset(nodes)
-            _stored_first.reset(stored)
-            _compared_later.reset(compared)
-            _keeps_order.reset(order)
-
     def __enter__(self) -> Self:
         check_caches(self._ends)  # before an earlier job stores results
         self.begin()
         check_joined_columns(in_order(self._ends, lambda node: () if self._is_stored(node) else node.parents))
-        self._readings = table_readings.readings_for(self._session, _nodes_of_job(self._session, self._ends))
+        self._readings = table_readings.readings_for(self._session, nodes_of_job(self._session, self._ends))
         find_layouts(self._session, self._ends)
         try:
             with self.planning_earlier_jobs():
@@ -258,30 +115,12 @@ class Groundwork:
         else:
             self.resolved[node] = self.stored[node] = stored
 
-    @cached_property
-    def unrepeatable(self) -> list[Node]:
-        """The nodes of this job and the earlier ones whose functions must not see a row twice."""
-        nodes = self._nodes_to_compute(self._ends)
-        return [node for node in nodes if single_calls.is_unrepeatable(node, is_declared=self._is_declared)]
-
-    @cached_property
-    def _sharing(self) -> list[marked_state.Sharing]:
-        if not self._of_action or self._is_declared:
-            return []
-        own = set(in_order(self._ends))
-        others = [node for node in self._of_action if node not in own]
-        return marked_state.sharing(_nodes_of_job(self._session, self._ends, self.stored), others)
-
-    def _nodes_to_compute(self, ends: Sequence[Node]) -> list[Node]:
-        nodes = in_order(ends, lambda one: () if one in self.stored or self._is_stored(one) else one.parents)
-        return [node for node in nodes if node not in self.stored]
-
     def nodes_to_store(self) -> dict[Node, bool]:
         """Return the nodes whose rows an earlier job stores, each with False if it is only a precaution.
 
         Call `begin` first.
         """
-        nodes = _nodes_of_job(self._session, self._ends, self.stored)
+        nodes = nodes_of_job(self._session, self._ends, self.stored)
         wanted = dict.fromkeys(self._needed_twice(nodes), True)
         if not self._is_declared:
             around = marked_state.stored_around_suspects(nodes, lambda: self.unrepeatable)
@@ -299,7 +138,7 @@ class Groundwork:
         whole = set(self._whole_nodes)
         if whole:  # an earlier job may need all rows of a function, even if the others stop early
             read_whole = [*rights, *(one.source for one in deferred if not one.stops_early)]
-            of_earlier = _nodes_of_job(self._session, read_whole, self.stored)
+            of_earlier = nodes_of_job(self._session, read_whole, self.stored)
             whole.update(node for node in of_earlier if sum(node in job for job in jobs) > 1)
         functions = [node for node in self.unrepeatable if node in whole]
         if not functions:
@@ -324,19 +163,19 @@ class Groundwork:
         """Warn of the calls that the job repeats. A `with` statement does that, and calls `succeed`."""
         remember_inputs(self._ends)
         if not self._is_declared:
-            marked_state.mark_suspected_threads(_nodes_of_job(self._session, self._ends), self._session.tell)
+            marked_state.mark_suspected_threads(nodes_of_job(self._session, self._ends), self._session.tell)
         self._check_stored_results()
         self._check_stored_categories()
         if self._session.options.get("keep") or self._session.options.get("limit"):
             return  # the job may leave rows out, or reuse their results
-        nodes = _nodes_of_job(self._session, self._ends, self.stored)
+        nodes = nodes_of_job(self._session, self._ends, self.stored)
         warn_of_repeats(self._ends, nodes)
         last = self._stops_behind
-        self._whole_nodes = nodes if last is None else _nodes_of_job(self._session, [last], self.stored)
+        self._whole_nodes = nodes if last is None else nodes_of_job(self._session, [last], self.stored)
 
     def _check_stored_results(self) -> None:
         """An earlier action may have kept the missing rows of a function that forgot its `return`."""
-        for node in filter(self._is_stored, _nodes_of_job(self._session, self._ends)):
+        for node in filter(self._is_stored, nodes_of_job(self._session, self._ends)):
             if isinstance(node, Kept) and table_calls(_nodes_of_step(node)):
                 check_results(self._session.kept.counters(node.keep.id))
 
@@ -366,262 +205,11 @@ class Groundwork:
         self._stack.enter_context(holding_rows(path, items, functions))
         return RightTable(path, flow.form, fits)
 
-    def compiler(self, window: Window | None = None) -> Compiler:
-        """Return a compiler that reads what the session has kept instead of computing it."""
-
-        def kept_step(node: Kept) -> PlannedStep | None:
-            kept = self._session.kept  # its modules take long to import
-            return kept.step(node.keep.id) if is_kept(kept, node) else None
-
-        return Compiler(
-            kept_step,
-            self.rights,
-            window,
-            resolved=self.resolved,
-            pickles=self._pickled,
-            is_divisible=self._is_declared,
-            is_taken=isinstance(self._stops_behind, Read) or bool(self._sharing),
-            may_pick_from_tables=self._may_pick_from_tables,
-        )
-
-    def _may_pick_from_tables(self, node: Node) -> bool:
-        """The engine can skip a row for which the user's function fails only if it passes them one by one."""
-        skips = self._session.options.get("on_bad_record") not in (None, "fail")
-        if not self._picks_from_tables or (skips and node.definitions):
-            return False
-        return not (single_calls.may_change_rows(node) and self._has_unrepeatable(node))
-
-    def _has_unrepeatable(self, picking: Node) -> bool:
-        """The function of a key is inside its verb."""
-        keyed = picking.of_rows.parents if isinstance(picking, Either) else ()
-        is_own = any(single_calls.is_unrepeatable(one, is_declared=self._is_declared) for one in keyed)
-        return is_own or bool(self.unrepeatable)
-
-    def planned(
-        self,
-        action: Action[T],
-        window: Window | None = None,
-        measure: Measure | None = None,
-        weigh: Weigh | None = None,
-    ) -> Plan[T]:
-        """Return the plan of the job. `measure` and `weigh` stand in for the jobs on a join's tables."""
-        measure = measure or partial(measured_bytes, self._session)
-        weigh = weigh or partial(weighed_table, self._session)
-        facts = Facts(
-            self._session,
-            measure,
-            weigh,
-            self._keeps_order,
-            feeds_job=self._feeds_job,
-            may_slice=self._may_slice,
-            may_broadcast=self._may_broadcast,
-            compared_columns=self._compared,
-        )
-        with self._skipping_files():
-            while True:
-                compiler = self.compiler(window)
-                try:
-                    return plan(compiler, self._ends, action, facts)
-                except UsageError as error:  # that job may fail like the one that it measures
-                    if not self.falls_back(compiler, error):
-                        raise
-                except TaskFailed as error:  # only what has no effects is measured
-                    found = found_in(error)
-                    if not (
-                        found and marked_state.mark_found(in_order(self._ends), found, self._session.tell)
-                    ):
-                        raise
-
-    @contextmanager
-    def _skipping_files(self) -> Iterator[None]:
-        """Have the block plan without the files that `where=` rules out. All windows skip the same ones."""
-        nodes = _nodes_of_job(self._session, self._ends) if self._may_skip_files else []
-        self._may_skip_files = False
-        reads = [read for read in _parquet_reads(nodes) if read.reader.where]
-        if not reads:
-            yield
-            return
-        from mapreduce.interfaces.datasets.columns.of_parquet import reading_footers_once
-        from mapreduce.interfaces.datasets.running.skipped_files import with_skipped_files
-
-        with reading_footers_once():
-            self.resolved |= with_skipped_files(self._session, reads, nodes)
-            yield
-
-    def falls_back(self, compiler: Compiler, error: JobError, planned: Plan[Any] | None = None) -> bool:
-        """Whether a job may have failed for a broadcast, slices or verbs on tables. Later ones go without."""
-        if error.cause_code is Cause.UNSTORABLE_RESULT:
-            return False
-        is_refused = isinstance(error, BadKey | BadValue | JobDefinitionError)
-        rules = planned.rules if planned else ()
-        if small_sides.NAME in rules and (is_refused or error.cause_code is Cause.OUT_OF_MEMORY):
-            self._may_broadcast = False
-            other_way = "with a shuffled join; give the join partitions= to begin with that"
-        elif isinstance(error, SlicesNotJoined) and self._may_slice:
-            self._may_slice = False
-            other_way = "on whole splits, which may leave slots idle"
-        elif compiler.picks_from_tables and isinstance(error, BadKey | BadValue):
-            self._picks_from_tables = False
-            other_way = "on Python rows, which are slower and have no column types"
-        else:
-            return False
-        if planned and single_calls.called_before(planned.job, error._step):
-            error.add_note(f"The job could run again {other_way}. {_REPEATS}")
-            return False
-        reason = str(error).partition("\n")[0]
-        self._session.tell(f"{reason}\nthe job runs again {other_way}")
-        self._forget(compiler.new_keeps)
-        return True
-
-    def orders_rows(self, planned: Plan[Any], error: JobError) -> bool:
-        """Whether a job has ended since a function has state. The next one gives that all its rows.
-
-        Raises:
-            TaskFailed: it has, and cannot run again.
-        """
-        if isinstance(error, BadValue):
-            return self._orders_neighbours(planned, error)
-        if error.cause_code is not Cause.HAS_STATE:
-            return False
-        obstacle = "its input can be read only once" if reads_stdin(self._ends) else ""
-        found = checked_state(planned.job, error, obstacle)
-        if not marked_state.mark_found(in_order(self._ends), found, self._session.tell):
-            raise refusal(error, NOT_GATHERED) from None
-        self._forget(planned.compiler.new_keeps)
-        return True
-
-    def _orders_neighbours(self, planned: Plan[Any], error: BadValue) -> bool:
-        """Rows that cannot be stored must stay in the process of the function with state."""
-        neighbours = marked_state.unmarked_neighbours(in_order(self._ends))
-        if not neighbours:
-            return False
-        if reads_stdin(self._ends) or single_calls.called_before(planned.job, error._step):
-            error.add_note(marked_state.STORED_FOR_STATE)
-            return False
-        for definition in neighbours:
-            definition.needs_all_rows = True
-        self._forget(planned.compiler.new_keeps)
-        return True
-
     def temporary_keep(self, out_format: str = "") -> Keep:
         """Return what keeps a step until the end of the `with` block."""
         keep = Keep(id=os.urandom(16).hex(), out_format=out_format)
         self._stack.callback(self._session.kept.release, keep.id)
         return keep
-
-    @one_action()
-    @listing_once()
-    def run(
-        self,
-        close: Callable[[Compiler, list[Flow]], T],
-        window: Window | None = None,
-        options_for: Callable[[T], Mapping[str, Any]] = lambda _: {},
-        *,
-        takes_any_order: bool = False,
-    ) -> tuple[Result, T]:
-        """Run the job.
-
-        Args:
-            close: It turns the flows of the ends into steps. What it returns is returned with the result.
-            window: The job reads only these splits.
-            options_for: It takes what `close` has returned, and returns the options of `Job.run`.
-            takes_any_order: See `Action`.
-        """
-        session = self._session
-        for join in self._joins_to_run_alone():
-            self._learn_from(join, window)
-        while True:
-            planned = self.planned(Action(close, options_for, takes_any_order), window)
-            compiler = planned.compiler
-            try:
-                with returnable_turns() as give_back:
-                    result = run_plan(session, planned)
-            except JobError as error:
-                if self.orders_rows(planned, error) or self.falls_back(compiler, error, planned):
-                    continue
-                if not (isinstance(error, TaskFailed | UsageError) and self._may_have_caused(error, window)):
-                    raise
-            else:
-                if error_of_state := marked_state.shared_between_jobs(self._sharing, result.counters):
-                    result.close()
-                    raise error_of_state
-                if not self._learn_left_columns(result.counters):
-                    self._hold(compiler.new_keeps)
-                    return result, planned.closed
-                result.close()
-                give_back()
-            if reads_stdin(self._ends):
-                raise UsageError(
-                    "only some left rows of a join have a column of the right table, and standard input "
-                    "cannot be read again to name it alike in all; leave out broadcast=True"
-                )
-            if single_calls.called_before(planned.job):
-                raise uneven_left_rows()
-            session.tell("only some left rows of a join have a column of the right table; the job runs again")
-            self._forget(compiler.new_keeps)
-
-    def _joins_to_run_alone(self) -> list[Node]:
-        """Return the joins that must know their columns before an unrepeatable function gets their rows."""
-        joins = [node for node, right in self.rights.items() if right.label]
-        if not joins or reads_stdin(self._ends):
-            return []
-        functions = set(self.unrepeatable).intersection(_nodes_of_job(self._session, self._ends, self.stored))
-        return list(filter(self._may_run_alone, joins)) if functions else []
-
-    def _may_run_alone(self, join: Node) -> bool:
-        return set(self.unrepeatable).isdisjoint(_nodes_of_job(self._session, [join], self.stored))
-
-    def _may_have_caused(self, error: Exception, window: Window | None) -> bool:
-        """Whether a join has named its columns wrongly, which can make any later function fail in any way.
-
-        Finding out takes as long as the join, so the user sees the error first.
-        """
-        followed = {parent for node in in_order(self._ends) for parent in node.parents}
-        joins = [node for node, right in self.rights.items() if right.label and node in followed]
-        joins = list(filter(self._may_run_alone, joins))
-        if not joins or isinstance(error, InputError | OutputError) or reads_stdin(self._ends):
-            return False
-        self._session.tell(f"{error}\nchecking whether the left rows of a broadcast join differ in columns")
-        try:
-            return any(self._learn_from(join, window) for join in joins)
-        except (TaskFailed, UsageError):  # the fault is before that join
-            return False
-
-    def _learn_from(self, join: Node, window: Window | None) -> bool:
-        """Like `_learn_left_columns`, by running a join without what follows it."""
-        compiler = self.compiler(window)
-        compiler.dropped(compiler.flows([join])[0])
-        job = compiler.job(self._session.side_files)
-        with returnable_turns() as give_back, self._session.run(job) as result:
-            give_back()
-            self._forget(compiler.new_keeps)
-            return self._learn_left_columns(result.counters)
-
-    def _learn_left_columns(self, counted: Mapping[str, int]) -> bool:
-        """Whether a broadcast join has met a column of its right table in only some left rows."""
-        self._seen.update({name: count for name, count in counted.items() if name.startswith(OWN_COUNTERS)})
-        for node, right in self.rights.items():
-            from mapreduce.steps.join_columns import optional_columns
-
-            if names := optional_columns(right.label, self._seen):
-                self._seen.clear()
-                self.rights[node] = replace(right, filled=right.filled + names)
-                return True
-        return False
-
-    def _forget(self, new_keeps: Sequence[Kept]) -> None:
-        for node in new_keeps:
-            self._session.kept.release(node.keep.id)
-            node.keep = replace(node.keep, id=os.urandom(16).hex())
-
-    def _hold(self, new_keeps: Sequence[Kept]) -> None:
-        table_readings.remember(self._readings, new_keeps)
-        for node in new_keeps:
-            if (lease := node.lease()) is None:
-                self._session.kept.release(node.keep.id)
-            else:
-                lease.before = ()
-                weakref.finalize(lease, self._session.kept.release, node.keep.id).atexit = False
 
 
 def stored_rows(session: Session, node: Node, lease: Lease, *, pickled: bool = False) -> Kept:
@@ -631,29 +219,3 @@ def stored_rows(session: Session, node: Node, lease: Lease, *, pickled: bool = F
         result, _ = work.run(lambda _compiler, _flows: None)
     result.close()
     return stored
-
-
-def uneven_left_rows() -> UsageError:
-    """Return the error of a broadcast join that has found its columns too late."""
-    return UsageError(
-        "only some left rows of a join have a column of the right table, so the job would have to run again; "
-        f"give all left rows the same fields, or leave out broadcast=True. {_REPEATS}"
-    )
-
-
-def reads_right_itself(join: Joined) -> bool:
-    """Whether each worker can read a right table itself, and find the rows that a job would.
-
-    Text may have bad records, which only a job can skip and count.
-    """
-    node = join.parents[1]
-    if not (isinstance(node, Read) and type(node.reader) is readers.Parquet and is_plain_file(node)):
-        return False
-    (path,) = node.inputs.paths
-    # Its name travels as text.
-    return path.isprintable() and 0 < os.path.getsize(path) <= SIDE_FILE_BYTES and not may_rename(join)
-
-
-def reads_stdin(ends: Sequence[Node]) -> bool:
-    """Whether the rows of these nodes come from standard input, which can be read only once."""
-    return any(isinstance(node, Read) and "-" in node.inputs.paths for node in in_order(ends))

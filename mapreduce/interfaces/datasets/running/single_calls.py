@@ -3,7 +3,7 @@
 That is one with effects, or a declared one (`mapreduce.packing.specs.repeatable`), unless it has a cache.
 
 An action would repeat a function that two of its jobs need, such as that of a broadcast join's right table.
-It would also repeat one in a job that is given up for a second plan (`groundwork`). Two kinds of nodes are
+It would also repeat one in a job that is given up for a second plan (`reruns`). Two kinds of nodes are
 *doubts*, for which that can happen: a verb that picks rows from tables, and a join that may have to rename.
 
 ====================================  =======================================================================

@@ -32,7 +32,8 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.interfaces.datasets.partition_by import FolderOfRow, declared_types, partition_columns
 from mapreduce.interfaces.datasets.running import actions, table_readings
-from mapreduce.interfaces.datasets.running.groundwork import Groundwork, find_layouts, needing_jobs
+from mapreduce.interfaces.datasets.running.groundwork import Groundwork
+from mapreduce.interfaces.datasets.running.job_nodes import find_layouts, needing_jobs
 from mapreduce.interfaces.datasets.running.rechecking import freeze_overwritten_keeps
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
 from mapreduce.interfaces.datasets.sources.table_files import warn_of_slips

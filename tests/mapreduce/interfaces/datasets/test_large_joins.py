@@ -15,7 +15,7 @@ import ringreduce as rr
 from mapreduce import plan
 from mapreduce.engines.local import job_run
 from mapreduce.interfaces.datasets.rules import fused_joins, join_partitions
-from mapreduce.interfaces.datasets.running import groundwork
+from mapreduce.interfaces.datasets.running import reruns
 from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.specs.spec_building import spec_of
@@ -174,10 +174,10 @@ def test_a_joins_functions_see_each_row_once_although_it_may_merge():
         return sale(line)
 
     plans = []
-    make = groundwork.plan
+    make = reruns.plan
     Query(0)
     rows = rr.read("sales.txt").map(counted).join(rr.read("articles.txt").map(article), "item")
-    with mock.patch.object(groundwork, "plan", lambda *given: plans.append(make(*given)) or plans[-1]):
+    with mock.patch.object(reruns, "plan", lambda *given: plans.append(make(*given)) or plans[-1]):
         stages = traced(rows.collect)[1]
     assert [step.may_merge for one in plans for step in one.job.steps.values()] == [True]
     assert sum(one.records_in for one in stages["join map"]) == 460

@@ -24,7 +24,7 @@ import ringreduce as rr
 from mapreduce import plan
 from mapreduce.interfaces.datasets import planning
 from mapreduce.interfaces.datasets.planning import RULES
-from mapreduce.interfaces.datasets.running import groundwork
+from mapreduce.interfaces.datasets.running import reruns
 
 TOTAL: Any = {"total": ("sum", "v")}
 OPTIMIZING = {rule.name for rule in RULES if rule.optimizes}
@@ -53,9 +53,9 @@ def joined(**options: Any) -> rr.Dataset[Any]:
 def ran(action: Callable[[], Any], **options: Any) -> tuple[Any, set[str]]:
     """Return an action's answer, and the optimizing rules that have applied."""
     plans = []
-    make = groundwork.plan
+    make = reruns.plan
     with rr.session(inline=True, **options), pytest.MonkeyPatch.context() as patch:
-        patch.setattr(groundwork, "plan", lambda *given: plans.append(make(*given)) or plans[-1])
+        patch.setattr(reruns, "plan", lambda *given: plans.append(make(*given)) or plans[-1])
         return action(), OPTIMIZING & {name for one in plans for name in one.rules}
 
 
