@@ -237,7 +237,8 @@ class Recorder:
             head["divided"] = list(self._divided.items())
             head["stage_share"] = self._stage, self._share
             self._snapshot = self._snapshot or local_history.TraceSnapshot()
-            self._snapshot.save(_masked({HEAD: pack_head(head), 1: self._journal.data}, mask, param_values))
+            parts: Parts = {HEAD: pack_head(head), 1: self._journal.data}
+            self._snapshot.save(_masked(parts, mask, Mask(secrets=param_values)))
         pause_s = (time.process_time() - before_s) / SNAPSHOT_TIME_SHARE
         self._snapshot_at = time.monotonic() + min(MAX_SNAPSHOT_PAUSE_S, max(SNAPSHOT_PAUSE_S, pause_s))
 
@@ -271,20 +272,19 @@ class Recorder:
         self, options: RunOptions, mask: Mask, param_values: Iterable[Any], tell: Callable[[str], None]
     ) -> None:
         """Add the run to the history, without these values, and hand its trace to what the options name."""
+        self._parts = _masked(self._parts, mask)  # every report is made from them
         if self._parts and _is_recorded(options):
-            local_history.record(
-                _masked(self._parts, mask, param_values), lambda text: tell(f"warning: {text}")
-            )
+            # The history also hides ordinary parameters, since it lasts, and any of them may be a password.
+            of_params = Mask(secrets=param_values)
+            local_history.record(_masked(self._parts, of_params), lambda text: tell(f"warning: {text}"))
             store = partial(local_history.amend, self.job_id)
-            note_trace(self._job_name, "history", store, (mask, Mask(secrets=param_values)))
+            note_trace(self._job_name, "history", store, (mask, of_params))
         if self._snapshot is not None:
             self._snapshot.remove()
         if not self._parts:  # interrupted before `end`
             return
         if options["report"] is not None and is_page(options["report"]):
-            from mapreduce.reports.traces.analysis import build_trace
-
-            trace = build_trace(_masked(self._parts, mask))
+            trace = self.trace()
             write_report(options["report"], trace, has_failed=trace.summary.state != "COMMITTED")
         if options["on_trace"] is not None:
             options["on_trace"](self.trace())
@@ -312,9 +312,8 @@ def _is_recorded(options: RunOptions) -> bool:
     return local_history.is_enabled() if options["history"] is None else bool(options["history"])
 
 
-def _masked(parts: Parts, mask: Mask, param_values: Iterable[Any] = ()) -> Parts:
-    """The history also hides ordinary parameters, since it lasts, and any of them may be a password."""
-    for one in (mask, Mask(secrets=param_values)):
+def _masked(parts: Parts, *masks: Mask) -> Parts:
+    for one in masks:
         if any(map(one.may_change, parts.values())):
             from mapreduce.reports.traces.redaction import redacted
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from mapreduce import Job, TaskFailed, task
+from mapreduce import Job, TaskFailed, items, session, task
 from mapreduce.extensions.calls.call_endings import settle
 from mapreduce.extensions.calls.call_mapper import RAISED, Outcome
 from mapreduce.extensions.each_and_launch.receiving import Receiver
@@ -194,3 +194,13 @@ def test_results_and_counters_stay_exact_but_a_report_hides_them(tmp_path: Path)
     result = Job(count).run(lines=["a"], inline=True, report=tmp_path / "a.html")
     assert (list(result), result.counters) == ([(KEY, 1)], {f"used {KEY}": 1})
     assert "madeup" not in (tmp_path / "a.html").read_text()
+
+
+def test_so_do_the_report_of_a_session_and_that_of_a_result(tmp_path: Path) -> None:
+    def count(_line: str) -> None:
+        task.counters[f"used {KEY}"] += 1
+
+    with session(inline=True, report=tmp_path / "a.html"):
+        items(["a"]).map(count).collect()
+    assert "madeup" not in (tmp_path / "a.html").read_text()
+    assert "madeup" not in Job(count).run(lines=["a"], inline=True).report_html()
