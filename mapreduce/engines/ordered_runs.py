@@ -9,15 +9,17 @@ Shell: looks at the user's functions, and runs jobs.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set, ValuesView
 from dataclasses import dataclass, replace
 from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from mapreduce.context import task
 from mapreduce.errors import Cause, JobError, TaskFailed
 from mapreduce.instances import instance_of
 from mapreduce.job import identity
+from mapreduce.job_checks import takes_pairs
 from mapreduce.plan import execution_order
 from mapreduce.planned import PlannedJob, PlannedStep
 
@@ -117,9 +119,14 @@ def why_only_once(job: PlannedJob, found: StateFound) -> str:
 
 
 def _why_not(inputs: Sequence[str], options: Mapping[str, Any]) -> str:
-    if "-" in inputs or any(isinstance(options.get(name), Iterator) for name in ("lines", "records")):
+    if "-" in inputs or not all(_can_be_read_again(options.get(name)) for name in ("lines", "records")):
         return "its input can be read only once"
     return "it has a job id" if options.get("job_id") else ""
+
+
+def _can_be_read_again(given: object) -> bool:
+    """Any other iterable may wrap an iterator, as a progress bar does."""
+    return given is None or isinstance(given, Sequence | Set | ValuesView) or hasattr(given, "__array__")
 
 
 def _is_of_dataset(job: PlannedJob) -> bool:
@@ -132,9 +139,10 @@ def _in_order(steps: Mapping[str, PlannedStep], name: str, kind: str) -> dict[st
     if kind == "reduce":
         return {**steps, name: replace(step, partitions=1, partitioner=None)}
     assert step.mapper is not None, "it has shown the state"
-    first_name = f"{name[:_NAME_CHARS]}-rows"
+    names = (f"{name[:_NAME_CHARS]}-rows{number or ''}" for number in count())
+    first_name = next(one for one in names if one not in steps)
     first = PlannedStep(
-        mapper=_gather,
+        mapper=_gather_pair if takes_pairs(step) else _gather,
         reducer=identity,
         partitions=1,
         pieces=1,
@@ -155,6 +163,11 @@ def _gather(*record: Any) -> list[tuple[None, bytes]]:
     from mapreduce.records.values.pickled import pickle_of
 
     return [(None, pickle_of((task.input_path, record)))]
+
+
+def _gather_pair(key: Any, value: Any) -> list[tuple[None, bytes]]:
+    """With `records=`, only a mapper's arguments say that they are pairs."""
+    return _gather(key, value)
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,19 +37,11 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.interfaces.datasets.planning import Action
 from mapreduce.interfaces.datasets.running import marked_state
-from mapreduce.interfaces.datasets.running.groundwork import (
-    FETCHED,
-    OWN_COUNTERS,
-    STORED,
-    Groundwork,
-    find_layouts,
-    needing_jobs,
-    reads_stdin,
-    stored_rows,
-    uneven_left_rows,
-)
+from mapreduce.interfaces.datasets.running.groundwork import FETCHED, STORED, Groundwork, stored_rows
+from mapreduce.interfaces.datasets.running.job_nodes import find_layouts, needing_jobs, reads_stdin
 from mapreduce.interfaces.datasets.running.plan_runs import run_plan
 from mapreduce.interfaces.datasets.running.rechecking import is_kept
+from mapreduce.interfaces.datasets.running.reruns import OWN_COUNTERS, uneven_left_rows
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import Items, Window
 from mapreduce.packing.user_code.pickles import opened
@@ -304,7 +296,9 @@ def _tried_rows(
     assert isinstance(first, Read)
     if any(path.startswith("peers:") for path in first.inputs.paths):  # no one task can count their records
         return None
-    may_repeat = not work.unrepeatable
+    # Only repeated trials may get a part of the items: continued ones take its end for that of the input.
+    nodes = in_order([node], lambda one: one.parents[:1])
+    may_repeat = any(isinstance(one, Mapped) and one.stage.cached for one in nodes) and not work.unrepeatable
     if first.inputs.items is not None and may_repeat:
         work.resolved[first] = _some_items(first, first.inputs.items, Window(0, 1), _batch_rows(node))
     planned = work.planned(Action(lambda compiler, flows: compiler.first_rows(flows[0], count)))

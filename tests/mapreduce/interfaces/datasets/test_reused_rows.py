@@ -5,6 +5,7 @@ from collections import OrderedDict, UserDict, deque, namedtuple
 from dataclasses import dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
+from typing import ClassVar
 
 import numpy as np
 import pandas as pd
@@ -12,6 +13,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.interfaces.datasets.reused_rows import as_given
+from mapreduce.records import compiled
 
 SCORES = [3, 9, *range(8)] * 30
 Pair = namedtuple("Pair", "key value")
@@ -139,3 +141,20 @@ def test_no_row_beyond_a_batch_is_read():
     source = iter(range(10))
     assert next(as_given(source, 2)) == 0
     assert next(source) == 2
+
+
+def test_an_empty_tuple_stays_a_tuple(monkeypatch):
+    monkeypatch.setattr(compiled, "core", None)
+    assert list(as_given(iter([()]))) == [()]
+
+
+@pytest.mark.parametrize("options", [{"frozen": True}, {"slots": True}])
+def test_a_constant_of_a_dataclass_is_no_field_of_its_rows(options):
+    @dataclass(**options)
+    class Labelled:
+        scores: list
+        LABELS: ClassVar[tuple] = ("good", "bad")
+
+    (found,) = as_given(iter([Labelled([1])]))
+    assert found == Labelled([1])
+    assert "LABELS" not in getattr(found, "__dict__", ())

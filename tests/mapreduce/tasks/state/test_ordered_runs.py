@@ -265,3 +265,45 @@ def test_a_reducer_behind_whole_files_gets_all_keys_and_repeats_no_effect(path, 
     ranks = rr.read(path, whole_files=True).map(send).group(rank, partitions=3).collect()
     assert sorted(place for _, place in ranks) == list(range(1, len(DISTINCT) + 1))
     assert (tmp_path / "sent").read_text() == "x" * len(LINES)
+
+
+@pytest.mark.slow
+def test_a_job_does_not_run_again_on_records_that_may_be_used_up():
+    class ProgressBar:
+        def __init__(self, records):
+            self.records = records
+
+        def __iter__(self):
+            yield from self.records
+
+    is_new = first_sight()
+    job = rr.Job(lambda line: [(line, is_new(line))])
+    with pytest.raises(rr.TaskFailed, match="can be read only once"):
+        job.run(records=ProgressBar(iter(LINES)), workers=1)
+
+
+@pytest.mark.slow
+def test_a_mapper_with_state_gets_given_records_as_pairs():
+    is_new = first_sight()
+    job = rr.Job(lambda line, one: [(line, one)] if is_new(line) else [])
+    with job.run(records=[(line, 1) for line in LINES], workers=1) as result:
+        assert list(result) == [(line, 1) for line in DISTINCT]
+
+
+@pytest.mark.slow
+def test_the_step_that_gathers_rows_replaces_none_of_the_users(path):
+    is_new = first_sight()
+    steps = {
+        "new": rr.Step(mapper=lambda line: [(line, "new")] if is_new(line) else []),
+        "new-rows": rr.Step(mapper=lambda line: [(line, "any")]),
+        "both": rr.Step(after=("new", "new-rows"), reducer=lambda line, tags: [(line, list(tags))]),
+    }
+    with rr.Job(steps=steps).run([path], split_bytes=60, workers=1) as result:
+        assert dict(result) == {line: ["new", "any", "any"] for line in DISTINCT}
+
+
+def test_take_goes_beyond_the_first_task_of_items_if_its_threads_may_be_repeated():
+    begun = []
+    calls = rr.items(LINES).map(lambda line: begun.append(line) or line, threads=True, backups=True)
+    with rr.session(inline=True):
+        assert calls.take(5) == LINES[:5]
