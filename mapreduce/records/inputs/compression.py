@@ -20,8 +20,8 @@ from functools import cached_property
 from typing import Any, BinaryIO, cast
 
 from mapreduce.errors import InputError
-from mapreduce.records.inputs.damage import damaged, raise_if_out_of_memory
-from mapreduce.records.inputs.input_errors import read_from
+from mapreduce.records.inputs.damage import InputNeedsMemory, damaged, raise_if_out_of_memory
+from mapreduce.records.inputs.input_errors import read_from, reading
 from mapreduce.records.inputs.names import one_line, shown
 from mapreduce.records.inputs.stored_position import stored_position
 
@@ -174,12 +174,30 @@ class _Decompressed(io.RawIOBase):
                 output = decoder.decompress(fed, limit)
                 rest = decoder.unconsumed_tail if self._codec in ("gzip", "zlib") else b""
         except failures as error:
-            raise self._classified(error) from None
+            try:
+                raise self._classified(error) from None
+            except InputNeedsMemory:
+                if not self._narrow_window():
+                    raise
+                return b""
         if decoder.eof:
             rest = decoder.unused_data + (rest if self._codec == "zstd" else b"")
             self._decoder = None
         self._input = rest
         return cast(bytes, output)
+
+    def _narrow_window(self) -> bool:
+        """Begin a frame of zstd again, if it has just begun and a smaller window suffices."""
+        if self._codec != "zstd" or not self._input.startswith(self._head) or not _zstd_needs(self._head)[0]:
+            return False
+        from mapreduce.records.inputs.zstd_windows import with_least_window
+
+        with reading(self._name):
+            self._input = with_least_window(self._input, self._source)
+        if self._input.startswith(self._head):
+            return False
+        self._decoder, self._head = self._new_decoder(), self._input[:HEAD_BYTES]
+        return True
 
     def _classified(self, error: Exception) -> InputError:
         """Return the error for damage or for another format, or raise that for a lack of memory."""

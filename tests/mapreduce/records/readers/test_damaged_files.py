@@ -193,16 +193,28 @@ def test_a_library_without_memory_says_nothing_about_the_file(error: Exception) 
         raise_if_out_of_memory("a.zst", error)
 
 
-def with_long_window(data: bytes) -> bytes:
-    """Compress as `zstd --long=31` does from a pipe."""
-    options = zstandard.ZstdCompressionParameters(window_log=31)
+def with_long_window(data: bytes, empty_blocks: int = 0) -> bytes:
+    """Compress as `zstd --long=31` does from a pipe. Many blocks make the file pass for a large one."""
+    options = zstandard.ZstdCompressionParameters(window_log=31, enable_ldm=True)
     writer = zstandard.ZstdCompressor(compression_params=options).compressobj()
-    return writer.compress(data) + writer.flush()
+    frame = writer.compress(data) + writer.flush()
+    header_bytes = zstandard.frame_header_size(frame)
+    return frame[:header_bytes] + bytes(3 * empty_blocks) + frame[header_bytes:]
+
+
+@pytest.mark.slow
+def test_a_long_window_needs_no_more_memory_than_its_text() -> None:
+    repeated_far_behind = 2 * (random.Random(0).randbytes(300_000).hex().encode() + b"\n")
+    texts = (repeated_far_behind, TABLE, b"a" * 400_000)
+    write({"a.zst": b"".join(map(with_long_window, texts))})
+    job = rr.Job(lambda line: [(None, line)])
+    lines = [line for _, line in job.run("in", memory_bytes=1 << 30)]
+    assert lines == b"".join(texts).decode().splitlines()
 
 
 @pytest.mark.slow
 def test_a_lack_of_memory_is_never_skipped_and_names_a_limit_that_works() -> None:
-    write({"a.zst": with_long_window(TABLE)})
+    write({"a.zst": with_long_window(TABLE, empty_blocks=20_000)})
     job = counting(rr.Text())
     with pytest.raises(TaskFailed, match=r"in/a\.zst: not enough memory.* needs 2\.0 GiB.*--memory 4G"):
         job.run("in", memory_bytes=1 << 30, skip_damaged_files=True)
