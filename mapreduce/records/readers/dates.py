@@ -67,6 +67,8 @@ _SPELLINGS = (
 # Every spelling begins with one of these.
 _BEGINNINGS = (*"0123456789", *_WEEKDAYS.split("|"), *(name[:3] for name in _MONTHS))
 _YEAR_FIRST = re.compile(r"\d{4}([-/.])\d\d(\1\d\d([T _]\d\d:.*)?)?|\d\d:\d\d.*", re.ASCII)
+# 09:00-17:00 is a time slot. Behind a date and a space, its end may also be an offset.
+_SLOT = re.compile(r"(?<!\S)\d\d?:\d\d-\d\d:\d\d")
 _HALF_OF_DAY = re.compile(r"[ap]\.?m", re.IGNORECASE)
 
 
@@ -123,7 +125,7 @@ def moment_of(text: str, day_first: bool | None) -> Moment | None:
         day_first: It says whether 01/02/2026 is in February. None if nobody knows.
     """
     parts = _parts(text)
-    if parts is None:
+    if parts is None or _SLOT.search(text):
         return None
     is_zoned = "utc" in parts or "sign" in parts
     if "zone" in parts and not is_zoned:
@@ -144,7 +146,7 @@ def _compiled_spellings() -> list[re.Pattern[str]]:
 
 def _parts(text: str) -> dict[str, str] | None:
     text = text.strip()
-    if not text[:3].lower().startswith(_BEGINNINGS):
+    if not text[:3].lower().startswith(_BEGINNINGS) or _SLOT.match(text):
         return None
     for spelling in _compiled_spellings():
         if found := spelling.fullmatch(text):

@@ -107,6 +107,14 @@ def test_codes_and_versions_are_no_dates(fields: tuple[str, ...]) -> None:
     assert order(*fields) is None
 
 
+def test_the_end_of_a_time_slot_is_not_taken_for_an_offset() -> None:
+    slots = ("08:00-17:00", "09:00-10:00")
+    assert order(*slots) is None
+    assert isinstance(order(*(f"2026-01-05 {slot}" for slot in slots)), Refused)
+    for zoned in ("2026-01-05T{}:00-0{}:00", "2026-01-05 {}:00:00-0{}:00", "{}:00:00-0{}:00"):
+        assert isinstance(order(zoned.format(10, 8), zoned.format(11, 5)), ByValue)
+
+
 @pytest.mark.parametrize("form", ["csv", "jsonl", "json"])
 def test_words_for_a_gap_among_dates_are_none(form: str) -> None:
     fields = ("2026-03-05", "NA", "", "2026-04-01", "NaT")
