@@ -31,6 +31,8 @@ _DELIMITED = {sign: re.compile(re.escape(sign)) for sign in ";\t|"} | {" ": re.c
 _USUAL_LINES = re.compile(r"(?:(?:-?(?:0|[1-9][0-9]{0,14})(?:\.[0-9]+)?)?\n)*+")
 # More different words than these do not all stand for gaps.
 MAX_GAP_WORDS = 8
+# Fields such as 007, 12a and $9 are values, so they stay text whatever marks a gap. Excel's #DIV/0! is none.
+_TEXT_WITH_DIGITS = r"[+-]?0\d|(?=[^#\s])(?=.*\d).*[^-+\d.,'\u2019\seE]"
 
 
 class LongInteger(int):
@@ -242,7 +244,7 @@ class ColumnSample:
             return None
         shapes = self.fields.shapes
         word_count = sum(count for shape, count in shapes.items() if not looks_like_number(shape))
-        if not 0 < 2 * word_count < sum(shapes.values()):
+        if not 0 < 2 * word_count < sum(shapes.values()) or self.fields.has(_TEXT_WITH_DIGITS):
             return None
         words = [text.strip() for text in dict.fromkeys(self.fields.filled()) if not looks_like_number(text)]
         if len(words) > MAX_GAP_WORDS:

@@ -81,6 +81,24 @@ def test_they_are_refused_behind_whatever_leaves_them_as_they_are(compare: Any) 
         compare(column("9", "100", "-"))
 
 
+@pytest.mark.parametrize("word", ["?", "#DIV/0!"])
+def test_a_word_among_numbers_gets_a_warning_whose_remedy_works(word: str, said: Said) -> None:
+    fields = ("1,250.5", "-2e3", "7", word)
+    assert repr(column(*fields, nulls=[word])).endswith("n: float>")
+    assert not said()
+    column(*fields)
+    assert f"nulls=[{word!r}]" in said()
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [("1", "22", "12a"), ("5365", "5366", "C5379"), ("01067", "10115", "?"), ("$9.00", "$3.00", "free")],
+)
+def test_codes_and_prices_get_no_advice_on_gaps(fields: tuple[str, ...], said: Said) -> None:
+    column(*fields)
+    assert not said()
+
+
 def test_what_a_function_has_converted_or_made_is_compared_as_it_is() -> None:
     rows = column("1", "100", "-")
     assert rows.map(lambda row: {"n": row["n"].replace("-", "").zfill(3)}).max("n") == "100"
