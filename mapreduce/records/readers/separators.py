@@ -38,7 +38,7 @@ class Reading(NamedTuple):
 
 
 def readings_with_separators(
-    columns: Mapping[str, FieldSample], delimiter: str, *, used: Collection[str], may_refuse: bool
+    columns: Mapping[str, FieldSample], delimiter: str, *, used: Collection[str]
 ) -> dict[str, Reading]:
     """Return the columns whose numbers have a decimal comma, or groups of digits.
 
@@ -46,7 +46,6 @@ def readings_with_separators(
         columns: Those that the user has declared as text are not among them.
         delimiter: It separates the file's fields.
         used: Only these columns are read. The others may still decide.
-        may_refuse: If False, a point is decimal where nothing decides.
 
     Raises:
         InputError: a point may be decimal, or group thousands.
@@ -62,7 +61,7 @@ def readings_with_separators(
             continue
         if reading := _decided(found, sure):
             chosen[name] = reading
-        elif len(found) == 2 and may_group_by_points and may_refuse:
+        elif len(found) == 2 and may_group_by_points:
             _refuse_points(name, numeric[name])
     return {name: one for name, one in chosen.items() if one.thousands or one.decimal != "."}
 

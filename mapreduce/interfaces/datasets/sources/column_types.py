@@ -42,7 +42,7 @@ def column_readings(
         columns: They have the names by which the reader's options know them.
         reader: It has the user's options, and the files' delimiter.
         finds_separators: The user has named neither `decimal` nor `thousands`.
-        is_ours: Jobs have written the files, so a point is decimal.
+        is_ours: Jobs have written the files, whose numbers have no separators but the decimal point.
         is_whole: The sample has every row.
 
     Raises:
@@ -51,14 +51,14 @@ def column_readings(
     declared = reader.types or {}
     used = {name: column for name, column in columns.items() if name in (reader.columns or columns)}
     numbers: dict[str, Reading] = {}
-    if finds_separators:
+    if finds_separators and not is_ours:
         numeric = {
             column.name: column.fields
             for name, column in columns.items()
             if declared.get(name, int) in (int, float, Decimal)
         }
         own_names = {column.name for column in used.values()}
-        numbers = readings_with_separators(numeric, reader.delimiter, used=own_names, may_refuse=not is_ours)
+        numbers = readings_with_separators(numeric, reader.delimiter, used=own_names)
     dates = tuple(one.name for name, one in used.items() if name not in declared and one.holds_dates)
     for column in columns.values():
         signs = numbers.get(column.name) or reader

@@ -95,6 +95,13 @@ def test_ip_addresses_stay_text_beside_decimal_commas() -> None:
     assert values(read("n;m\n192.168.100.200;9,5\n")) == ["192.168.100.200"]
 
 
+@pytest.mark.parametrize("delimiter", [",", ";", "\t"])
+def test_commas_in_the_parts_of_a_job_stay_text(delimiter: str) -> None:
+    rows = [{"labels": "3,10", "ids": "101,102", "n": 1.234}, {"labels": "3,1", "ids": "7", "n": 2.345}]
+    rr.items(rows).write_csv("out", delimiter=delimiter)
+    assert rr.read_csv("out").collect() == rows
+
+
 def test_the_advice_for_a_late_point_names_both_of_its_meanings() -> None:
     assert "thousands='.'" in misfit("n", "1.234", int, Notation())
     assert "thousands" not in misfit("n", "1.5", int, Notation())
