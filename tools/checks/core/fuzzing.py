@@ -278,7 +278,7 @@ def check_memory(seed: int) -> None:
                     except SystemError as error:
                         hooks.remove_mem_hooks()
                         # CPython 3.11 may lose the MemoryError within a function of Python, as `built` is.
-                        if not str(error).startswith("<function built "):
+                        if not str(error).startswith("<function "):
                             raise
                     finally:
                         hooks.remove_mem_hooks()
