@@ -3,8 +3,6 @@
 From a pipe, `zstd --long=31` asks for a window of 2 GiB however short the text is. The decoder allocates it
 at once, which counts against a task's limit. But no match reaches before its frame's start, so a window that
 holds the whole frame gives the same bytes. The format is that of RFC 8878, section 3.1.1.
-
-Shell: reads files.
 """
 
 from __future__ import annotations
