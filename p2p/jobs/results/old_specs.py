@@ -1,4 +1,4 @@
-"""Removes the variables and the inputs from the spec of a job that ended long ago.
+"""Removes the variables, secrets and inputs from the spec of a job that ended long ago.
 
 Its result may wait for years, and is read by the plan alone. The new spec is durable before the old one goes,
 so a crash leaves one or both. It no longer has the digest that the job's record names, so peers do not
@@ -26,7 +26,7 @@ def strip_spec(store: Store, job: str) -> bool:
         while located := store.find(job, SPEC_STAGE, SPEC_ATTEMPT):
             spec = unpack_spec(store.read(located))
             code = replace(spec.code, environment=replace(spec.code.environment, variables=b""))
-            stripped = replace(spec, code=code, side_files={}, items=b"")
+            stripped = replace(spec, code=code, side_files={}, items=b"", secrets=b"")
             if stripped == spec and _copies(store, job) == 1:
                 return True
             if stripped != spec:

@@ -54,7 +54,7 @@ FETCH = Released(job=JOB, is_spare=True, stays=True)
 
 def spec_of(of_job: JobPlan) -> bytes:
     code = JobCode(job=b"", files={}, file=None, digest="", environment=JobEnvironment(variables=SECRET))
-    return pack_spec(JobSpec(plan=of_job, code=code, items=INPUT, side_files={"side": INPUT}))
+    return pack_spec(JobSpec(plan=of_job, code=code, items=INPUT, side_files={"side": INPUT}, secrets=SECRET))
 
 
 class Peer:
