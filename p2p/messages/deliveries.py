@@ -10,7 +10,7 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from mapreduce.packing.specs.bounds import Hex, LongText, Path
+from mapreduce.packing.specs.bounds import Hex, KnownNames, LongText, Path
 from mapreduce.packing.specs.spec import RingOutput
 from mapreduce.records.inputs.names import is_ring
 from membership.bounds import Most, Text, UInt
@@ -43,6 +43,7 @@ class Deliver(Struct, frozen=True, kw_only=True, array_like=True):
         is_detached: The peer continues even if the client stops polling.
         promised: It is set if this is the output that the job's spec names.
         table_digest: If given, the peer replaces folders of a table only while it has this digest.
+        known_names: A detached delivery fails if the tasks have missed one of these.
     """
 
     number: UInt
@@ -57,6 +58,7 @@ class Deliver(Struct, frozen=True, kw_only=True, array_like=True):
     is_detached: bool = False
     promised: RingOutput | None = None
     table_digest: Text = ""
+    known_names: KnownNames = b""
 
     @property
     def stages_on_ring(self) -> bool:

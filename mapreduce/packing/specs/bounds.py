@@ -23,6 +23,7 @@ __all__ = [
     "Index",
     "Int64",
     "JobId",
+    "KnownNames",
     "LongText",
     "MaybeStage",
     "Measures",
@@ -58,6 +59,9 @@ Counters = Annotated[
 ]
 Measures = Annotated[bytes, Meta(max_length=MAX_MEASURES_BYTES)]
 """Of an attempt, see `mapreduce.reports.traces.meter`."""
+
+KnownNames = Annotated[bytes, Meta(max_length=256 << 10)]
+"""Of a submitter, see `mapreduce.tasks.noticing.possible_lacks`."""
 
 OutputDigest = Annotated[bytes, Meta(max_length=64)]
 LongText = Annotated[str, Meta(max_length=64 << 10)]

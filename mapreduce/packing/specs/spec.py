@@ -34,6 +34,7 @@ from mapreduce.packing.specs.bounds import (
     Hex,
     Index,
     JobId,
+    KnownNames,
     OutputDigest,
     Path,
     Stage,
@@ -333,11 +334,13 @@ class RingOutput(Struct, frozen=True, kw_only=True, array_like=True):
         name: It lacks the prefix "ring:".
         overwrite: The result may replace an earlier output.
         follows: The name had this version at submission, where 0 means none.
+        known_names: Peers do not publish the result if its tasks have missed one of these.
     """
 
     name: Text
     overwrite: bool = False
     follows: UInt = 0
+    known_names: KnownNames = b""
 
 
 class TaskFolder(Struct, frozen=True, kw_only=True, array_like=True):

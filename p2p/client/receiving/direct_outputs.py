@@ -48,6 +48,7 @@ from mapreduce.records.outputs.staging import StagedPart, Staging, Storage
 from mapreduce.records.outputs.styles import PARQUET, UPDATING, Style
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import PREFIX, warn
+from mapreduce.tasks.noticing.possible_lacks import known_names
 from p2p.client.receiving.delivery_client import SILENT, DeliveryClient
 from p2p.client.receiving.download import Download
 from p2p.errors import PeerError, RequestRefused
@@ -133,7 +134,8 @@ def promised_output(client: JobClient, output: str, *, overwrite: bool) -> RingO
         return None
     known = _stored(client, output)
     _check_folders(client, output)  # the publisher knows any later change by the version
-    return RingOutput(name=_name_of(output), overwrite=overwrite, follows=known.version if known else 0)
+    follows = known.version if known else 0
+    return RingOutput(name=_name_of(output), overwrite=overwrite, follows=follows, known_names=known_names())
 
 
 def detach_output(handle: JobHandle, output: str, *, overwrite: bool) -> str:
@@ -142,7 +144,8 @@ def detach_output(handle: JobHandle, output: str, *, overwrite: bool) -> str:
     It follows the rules for publishing peers, so a peer that was cut off does not write over a later output.
     """
     request = Deliver(number=0, delivery="", job=handle.id, output=output, overwrite=overwrite)
-    return _publish_on_peer(handle.client, replace(request, is_detached=True, promised=handle.promised))
+    request = replace(request, is_detached=True, promised=handle.promised, known_names=known_names())
+    return _publish_on_peer(handle.client, request)
 
 
 def write_result(

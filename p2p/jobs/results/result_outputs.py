@@ -138,4 +138,5 @@ class ResultOutputs(JobPart):
             overwrite=wanted.overwrite,
             is_detached=True,
             promised=wanted,
+            known_names=wanted.known_names,
         )

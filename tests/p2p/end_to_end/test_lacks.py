@@ -5,11 +5,17 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from pathlib import Path
+from threading import Timer
 
 import pytest
 import ringreduce as rr
+from msgspec import msgpack
+from msgspec.structs import replace
 
 from p2p.client.local_peers import LocalPeers
+from p2p.client.receiving.delivery_process import deliver
+from p2p.messages.deliveries import Deliver
+from p2p.transport.keys import Token
 from tests.p2p.conftest import Run
 
 pytestmark = [pytest.mark.slow, pytest.mark.gate]
@@ -46,6 +52,24 @@ def test_a_submitted_job_writes_no_output_until_it_has_what_it_needs(ringreduce:
     done = ringreduce(*command, "--share", "stop.txt", "--env", "MODEL")
     assert done.returncode == 0, done.stderr
     assert Path("out/part-00000").read_text() == "large\ttrue\n"
+
+
+def test_a_peer_publishes_nothing_if_tasks_have_lacked_what_the_submitter_has(
+    peer: str, keys_directory: Path
+) -> None:
+    ring = rr.Swarm(peer, keys=keys_directory)
+    job = rr.Job(mapper=eval("lambda _: [(os.getenv('MODEL'), 1)]", {"os": os}))
+    with ring.submit(job, "in.txt", output="ring:lacking") as handle:
+        # This is the request that peers make by themselves when no client follows the job.
+        request = Deliver(number=0, delivery="", job=handle.id, output="ring:lacking", is_detached=True)
+        assert handle.promised
+        request = replace(request, promised=handle.promised, known_names=handle.promised.known_names)
+        token = Token(handle.client.keys, (peer,))
+        state = deliver(msgpack.encode((token.to_text(), request)), Timer(1.0, int))
+        assert ("did not find MODEL" in state.error, state.is_final) == (True, True)
+        with pytest.raises(rr.ShareFailed, match="MODEL"):
+            handle.wait()
+    assert not ring.ls("lacking/")
 
 
 def test_a_dataset_gives_no_rows_and_a_pool_loses_no_file_silently(peer: str, keys_directory: Path) -> None:

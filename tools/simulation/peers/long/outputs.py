@@ -18,7 +18,7 @@ from typing import Any
 from mapreduce import Job
 from mapreduce.packing.user_code.code import Code
 from p2p.client.files import FileClient
-from p2p.client.receiving import ring_outputs
+from p2p.client.receiving import direct_outputs, ring_outputs
 from p2p.client.receiving.delivery_process import deliver
 from p2p.client.storing import many_files
 from p2p.client.swarm import Swarm
@@ -92,6 +92,7 @@ class Outputs:
             return DeliveryService(lambda: keys, address, warn, outputs, start)
 
         ring.interception.replace(runner, "DeliveryService", service)
+        ring.interception.replace(direct_outputs, "known_names", bytes)  # a seed must run alike everywhere
         ring.interception.replace(many_files, "AT_A_TIME", 1)  # without threads
         ring.interception.replace(file_messages, "FILES_AT_A_TIME", ring.random.choice((2, 1_000)))
 
