@@ -204,10 +204,10 @@ class JobKnowledge:
             elif waits == MOVES and self._table.stalled.get(job):
                 waits = Condition.STALLED, self._table.stalled[job]
             plan = self._table.plan(job)
-            status = leader.task_status
-            view = shown(leader.shown_record, plan, waits=waits, task_status=status, running=leader.running)
+            status, running = leader.progress.task_status, leader.progress.running
+            view = shown(leader.shown_record, plan, waits=waits, task_status=status, running=running)
             if not leader.has_ended:
-                view = replace(view, why_idle=leader.why_idle, divided=leader.divided)
+                view = replace(view, why_idle=leader.progress.why_idle, divided=leader.progress.divided)
                 view = with_stage_share(view, leader.shown_record, plan)
             is_resubmitted = plan is not None and plan.is_carrier  # by its script, which holds the calls
             risk = "" if leader.has_ended or is_resubmitted or group is None else self._risk(leader, group)

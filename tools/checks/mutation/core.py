@@ -33,6 +33,7 @@ SUPPORTING = (
     "mapreduce/engines/ring/replicas/placement.py",
     "mapreduce/engines/ring/worker/copy_orders.py",
     "mapreduce/engines/ring/worker/held.py",
+    "mapreduce/engines/ring/worker/job_attempts.py",
     "mapreduce/engines/ring/worker/lock_claims.py",
     "mapreduce/engines/ring/worker/output_pushes.py",
     "mapreduce/engines/ring/worker/worker_job.py",

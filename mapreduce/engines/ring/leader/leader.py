@@ -48,7 +48,6 @@ from mapreduce.engines.protocol.effects import Announce, JobEnded, LeaderEffect,
 from mapreduce.engines.protocol.messages import (
     AskFate,
     DropOutputs,
-    HeldAttempt,
     ToLeader,
 )
 from mapreduce.engines.protocol.outcome import NOBODY
@@ -62,6 +61,7 @@ from mapreduce.engines.ring.leader.departures import Departures
 from mapreduce.engines.ring.leader.inventories import Inventories
 from mapreduce.engines.ring.leader.job_endings import Ending
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts, note_chosen
+from mapreduce.engines.ring.leader.live_progress import LiveProgress
 from mapreduce.engines.ring.leader.locality import Locate, nowhere
 from mapreduce.engines.ring.leader.openings import warnings_of
 from mapreduce.engines.ring.leader.outbox import Outbox
@@ -81,7 +81,7 @@ from mapreduce.engines.ring.replicas.eligibility import left_out, view_for_targe
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import Cause, RanTooLong
 from mapreduce.packing.specs.spec import JobPlan
-from mapreduce.reports.report.idle_slots import few_slots_warning, why_idle
+from mapreduce.reports.report.idle_slots import few_slots_warning
 from mapreduce.system.plain_text import counted
 from membership.view import NodeId, View
 
@@ -114,6 +114,7 @@ class Leader:
     Attributes:
         phase: See the module's table.
         journal: It collects the events for the job's trace.
+        progress: It has what views show of the running stage.
     """
 
     # The simulator substitutes faulty classes here to check that it detects their bugs.
@@ -161,6 +162,7 @@ class Leader:
         self._stage = CurrentStage(
             plan, self._graph, self._peers, self._tracker, self._counts, config, self.run_type, locate, absent
         )
+        self.progress = LiveProgress(plan, self._stage, self._counts)
         self._granted_generation = -1  # Tasks were last granted at this generation of the tracker.
         # They queue the changes to the record.
         self._proposals = Proposals(
@@ -417,37 +419,6 @@ class Leader:
         """The record for views: that of a carrier with the newest counts of its calls."""
         counters = self._counts.calls.counters
         return replace(self.record, counters=counters) if counters else self.record
-
-    @property
-    def task_status(self) -> str:
-        """The last line that a task of the running stage gave to `task.status`; or a script's news."""
-        if self._plan.is_carrier:
-            return self._counts.calls.status
-        return "" if self._stage.run is None else self._stage.run.status
-
-    @property
-    def running(self) -> list[tuple[NodeId, HeldAttempt]]:
-        """The attempts that have reported figures, with their peers."""
-        if self._plan.is_carrier:
-            return self._counts.calls.running()
-        run = self._stage.run
-        return [] if run is None else run.running.shown(run.pool.attempts)
-
-    @property
-    def divided(self) -> tuple[tuple[int, float], ...]:
-        """The divided tasks of the running stage, with the fraction of each that is done."""
-        if (run := self._stage.run) is None or not run.fragments.is_in_use:
-            return ()
-        return tuple(run.fragments.divisions.shares_done(run.running.lives(run.pool.attempts)).items())
-
-    @property
-    def why_idle(self) -> str:
-        """Why the running stage leaves most slots idle, with the remedy; else ""."""
-        if (run := self._stage.run) is None:
-            return ""
-        step = self._plan.steps[run.stage.step].name
-        lives = list(run.running.lives(run.pool.attempts).values())
-        return why_idle(run.stage.kind, step, lives, idle=run.fragments.idle_slots, slots=run.fragments.slots)
 
     @property
     def waiting_for(self) -> str:

@@ -98,9 +98,9 @@ def test_a_leader_reports_a_share_that_grows_also_across_a_takeover():
     swarm = DividingSwarm(4)
     swarm.submit(plan(tasks=1, partitions=1))
     swarm.run_until(lambda: len(swarm.tapes()) >= 6)
-    ((_, before),) = swarm.leader().divided
+    ((_, before),) = swarm.leader().progress.divided
     swarm.lead(JOB, 1)
     swarm.run_until(lambda: len(swarm.tapes()) >= 20)
-    ((_, share),) = swarm.leader().divided
+    ((_, share),) = swarm.leader().progress.divided
     assert before < share == sum(tape.rows.stop - tape.rows.start for tape in swarm.tapes()) / swarm.rows
-    assert not swarm.leader().why_idle
+    assert not swarm.leader().progress.why_idle

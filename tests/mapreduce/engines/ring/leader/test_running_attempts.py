@@ -26,7 +26,7 @@ def test_a_slow_task_is_a_stall_only_if_it_does_not_advance(advances: bool) -> N
                 peer.worker.on_task_progress(job, attempt, live, stacks)
         swarm.run_for(1.0)
     assert any(isinstance(event, e.Stalled) for event in swarm.announced) != advances
-    assert [(unpack_live(one.live) or Live()).records for _, one in swarm.leader().running] == [7]
+    assert [(unpack_live(one.live) or Live()).records for _, one in swarm.leader().progress.running] == [7]
     assert b"slow_mapper" in swarm.leader().journal.data
     stalls = [event.text for event in swarm.announced if isinstance(event, e.Stalled)]
     assert all(text.endswith("(input a.txt, record 7 of the task, at job.py:1)") for text in stalls)
