@@ -1,8 +1,9 @@
-"""Finds the machine or link that has limited a stage, from the times of its attempts.
+"""Finds what a stage has waited for, from the times of its attempts.
 
 If one peer went on long after all others, the stage waited for what that peer did meanwhile: computing, or
-sending. Otherwise links were the limit if outputs waited for them most of the time, and longer than they were
-computed. A trace does not show which end of a transfer was slow, so the sender is named.
+copying its outputs. Otherwise copying was the limit if outputs waited for it most of the time, and longer
+than they were computed. A trace does not show why a copy was slow: a link, a disk and a busy machine at
+either end look alike. So the text names no cause, although the kind is called "link".
 
 An attempt is overtaken if a later one on another peer has won. The stage then waited for the first peer, so
 the winner's time is not held against the second. A backup that has lost delayed nothing.
@@ -73,7 +74,7 @@ def limit_of(attempts: Sequence[AttemptRecord], now_s: float) -> Limit | None:
     computed_s = sum(times.computed_at_s - times.began_at_s for times in by_peer[peer])
     if sending_s < max(LEAST_S, SENDING_SHARE * stage_s) or waited_s < computed_s:
         return None
-    text = f"the link of {peer} or a receiver: it was sending for {sending_s / stage_s:.0%} of the stage"
+    text = f"copying: outputs of {peer} waited for their copies for {sending_s / stage_s:.0%} of the stage"
     return Limit(kind="link", peer=peer, seconds=sending_s, text=text)
 
 
@@ -109,7 +110,8 @@ def _tail(last: _Times, others: Sequence[_Times], tail_s: float) -> Limit:
         text = f"the large input of {last.attempt.task}: {peer} worked {longer}"
         return Limit(kind="task", peer=peer, seconds=tail_s, text=text)
     if last.sent_at_s - last.computed_at_s > min(tail_s / 2, last.computed_at_s - last.began_at_s):
-        return Limit(kind="link", peer=peer, seconds=tail_s, text=f"the link of {peer}: it sent {longer}")
+        text = f"copying: outputs of {peer} waited for their copies {longer}"
+        return Limit(kind="link", peer=peer, seconds=tail_s, text=text)
     return Limit(kind="machine", peer=peer, seconds=tail_s, text=f"the machine {peer}: it computed {longer}")
 
 

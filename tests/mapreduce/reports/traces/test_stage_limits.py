@@ -39,12 +39,13 @@ def test_the_peer_that_went_on_alone_is_named_with_its_reason(last: AttemptRecor
     limit = limit_of([ran("a", 3, 0.1), last], 110.0)
     assert limit is not None
     assert (limit.kind, limit.peer) == (kind, "b")
+    assert "link" not in limit.text  # busy machines copy slowly too
 
 
-def test_of_full_links_the_busiest_is_named() -> None:
+def test_of_peers_that_copy_the_slowest_is_named_but_no_cause() -> None:
     limit = limit_of([ran("a", 1, 9), ran("b", 1, 8)], 110.0)
     assert limit is not None
-    assert limit.text == "the link of a or a receiver: it was sending for 90% of the stage"
+    assert limit.text == "copying: outputs of a waited for their copies for 90% of the stage"
 
 
 @pytest.mark.parametrize(
