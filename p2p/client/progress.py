@@ -50,18 +50,8 @@ def running_progress(view: JobView | None) -> Progress | None:
     # A stage's event enters the record with its first commit, and each new leader repeats it.
     starts = [one.at_s for one in view.events if one.kind == "stage" and one.subject == str(number)]
     stage_s = view.born_at_s + job_s - min(starts) if starts else max([0.0, *(one[2] for one in running)])
-    kinds = [one.name.partition(" ")[0] for one in view.stages]
     stage_s = min(job_s, max(0.0, stage_s))
-    job = outlook(
-        kinds,
-        number,
-        share,
-        stage_s,
-        job_s,
-        running,
-        divided=dict(view.divided),
-        input_bytes=view.input_bytes,
-    )
+    job = outlook(len(view.stages), number, share, stage_s, running, divided=dict(view.divided))
     return Progress(
         stage=kind,
         step=step,

@@ -78,10 +78,9 @@ class Recorder:
         self._inputs: dict[int, str] = {}  # by task
         self._divided: Mapping[int, float] = {}
         self._share = 0.0  # of the running stage
-        self._most_bytes = 0  # that a stage has read
-        self._stage_began_at = self._began_at = time.monotonic()
+        self._stage_began_at = time.monotonic()
         self._snapshot: local_history.TraceSnapshot | None = None
-        self._snapshot_at = self._began_at + SNAPSHOT_PAUSE_S
+        self._snapshot_at = self._stage_began_at + SNAPSHOT_PAUSE_S
         self._now().began("", {name: list(step.after) for name, step in job.steps.items()})
 
     def stage(self, kind: str, setup: StepSetup, tasks: int) -> None:
@@ -132,26 +131,15 @@ class Recorder:
         if progress.done < progress.total:  # the size of a compressed input is an estimate
             share = min(share, 0.99)
         self._share = share
-        self._most_bytes = max(self._most_bytes, progress.bytes_total)
-        now = time.monotonic()
-        kinds = [kind for kind, _ in self._stages]
+        stage_s = time.monotonic() - self._stage_began_at
         running = [(task, live.share_done, live.running_s) for task, live in lives]
-        job = outlook(
-            kinds,
-            self._stage,
-            share,
-            now - self._stage_began_at,
-            now - self._began_at,
-            running,
-            divided=self._divided,
-            input_bytes=self._most_bytes,
-        )
+        job = outlook(len(self._stages), self._stage, share, stage_s, running, divided=self._divided)
         return replace(
             progress,
             # Other engines pass on only a task's last report, which may have replaced that of its status.
             status=progress.status or next((live.status for _, live in lives if live.status), ""),
             stage_number=self._stage + 1,
-            stages=len(kinds),
+            stages=len(self._stages),
             job_fraction=job.share_done,
             left_s=job.left_s,
             tasks=tuple(RunningTask(task_name(progress.stage, task), "", live) for task, live in lives),

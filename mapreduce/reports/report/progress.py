@@ -54,8 +54,8 @@ class Progress:
         status: The last line that user code gave to `task.status`, or "".
         unit: What `done` and `total` count.
         stage_number, stages: Which stage of how many is running, from 1; 0 without stages.
-        job_fraction: How much of the whole job is done, from 0 to 1.
-        left_s: An estimate of the seconds left, or None.
+        job_fraction: How much of the job is done, from 0 to 1. All stages count alike.
+        left_s: The estimated seconds left in this stage, or None.
         tasks: The attempts that have run for half a second or more.
         shortfall: What the ring of a waiting job lacks, such as absent peers, or "".
         divided: The name of each divided task, with the share of it that is done.
@@ -118,12 +118,17 @@ def _longest_first(progress: Progress) -> list[RunningTask]:
     return sorted(shown, key=lambda one: -round(one.live.running_s))
 
 
+def stage_left_text(left_s: float, *, is_last: bool) -> str:
+    """Return a stage's time left, which is the job's only in the last stage."""
+    return left_text(left_s) + ("" if is_last else " in this stage")
+
+
 def _job_facts(progress: Progress) -> list[str]:
     facts = []
     if progress.stages > 1:
         facts += [f"stage {progress.stage_number} of {progress.stages}", f"job {progress.job_fraction:.0%}"]
     if progress.left_s is not None:
-        facts.append(left_text(progress.left_s))
+        facts.append(stage_left_text(progress.left_s, is_last=progress.stage_number >= progress.stages))
     if progress.shortfall:
         facts.append(plain(named(progress.shortfall)))
     return facts

@@ -207,17 +207,7 @@ def _outlook(
     if index != stage.index:
         share = stage_share(stage.done, stage.tasks, [one[:2] for one in running], divided)
     stage_s = max(0.0, now_s - (stage.started_at_s or now_s))
-    kinds = [one.kind for one in stages]
-    return outlook(
-        kinds,
-        stage.index,
-        share,
-        stage_s,
-        job.wall_s,
-        running,
-        divided=dict(divided),
-        input_bytes=job.input_bytes,
-    )
+    return outlook(len(stages), stage.index, share, stage_s, running, divided=dict(divided))
 
 
 def _link(stages: Sequence[StageTrace], reads: Mapping[str, Sequence[str]]) -> None:

@@ -1,8 +1,8 @@
-"""What a running attempt reports, and the estimate of a job's remaining time, for showing progress."""
+"""What a running attempt reports, and the estimate of a stage's remaining time, for showing progress."""
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable
 from typing import Final, NamedTuple
 
 import msgpack
@@ -20,11 +20,6 @@ __all__ = [
 
 MAX_TEXT_CHARS: Final = 256
 MAX_ADVICE_CHARS: Final = 400
-# What stages usually take, relative to each other.
-STAGE_WEIGHTS: Final = {"sample": 0.05, "map": 1.0, "reduce": 0.2}
-# A map stage whose function is quick needs at most this time, and reads at least at this rate.
-LEAST_STAGE_S: Final = 1.0
-QUICK_BYTES_PER_S: Final = 4e6
 LEAST_ELAPSED_S: Final = 2.0
 LEAST_SHARE: Final = 0.01
 LEAST_TASK_SHARE: Final = 0.1  # before that, a task's pace is mostly its setup
@@ -104,7 +99,7 @@ def input_name(name: str) -> str:
 
 
 class Outlook(NamedTuple):
-    """How far a job is over all its stages: a share from 0 to 1, and the seconds left if they can be told."""
+    """How much of a job is done, from 0 to 1, and the seconds left in its stage if they can be told."""
 
     share_done: float
     left_s: float | None
@@ -130,62 +125,37 @@ def task_shares(
 
 
 def outlook(
-    kinds: Sequence[str],
+    stages: int,
     stage: int,
     share: float,
     stage_s: float,
-    job_s: float,
     running: Iterable[tuple[int, float, float]] = (),
     *,
     divided: Container[int] = (),
-    input_bytes: int,
 ) -> Outlook:
-    """Estimate the rest of a job: the running stage by its own pace, and later ones as `_expected_s` says.
+    """Say how far a job is, from what has been measured.
+
+    Any stage may hold the slow function, and none tells the pace of another. So all count alike, and only the
+    running one has a time left. No time enters the job's share, which therefore falls only if work is lost.
 
     Args:
-        kinds: Each stage has one, such as "map".
-        stage: The running stage has this index.
+        stages, stage: The job has so many stages, and the running one has this index.
         share: This share of the running stage is done, from 0 to 1.
-        stage_s, job_s: The stage and the job have been running this long.
+        stage_s: The stage has been running this long.
         running: Each running attempt gives (task, share done, seconds so far). The stage lasts at least as
             long as its slowest task.
         divided: These tasks are exempt from that, since idle slots will share their rows.
-        input_bytes: The job reads this much.
     """
     share = min(1.0, share)
-    kind = kinds[stage]
-    earlier_s = max(0.0, job_s - stage_s) if stage else 0.0  # a wait for the first stage is no work
-    earlier_weight = sum(map(_weight, kinds[:stage]))
-    earlier_unit_s = earlier_s / earlier_weight if stage else 0.0
-    if share >= LEAST_SHARE:
-        stage_left_s = stage_s * (1 - share) / share
-    else:
-        stage_left_s = _expected_s(kind, earlier_unit_s, input_bytes) - stage_s
-    is_known = job_s >= LEAST_ELAPSED_S and (share >= LEAST_SHARE or stage_left_s > 0)
-    stage_left_s = max(stage_left_s, _slowest_left_s(one for one in running if one[0] not in divided))
-
-    whole_stage_s = max(1e-3, stage_s + stage_left_s)
-    unit_s = (earlier_s + whole_stage_s) / (earlier_weight + _weight(kind))
-    # If this stage is slow like an earlier one of its kind, the job probably works in rounds.
-    round_s = min(whole_stage_s, earlier_s / kinds[:stage].count(kind)) if kind in kinds[:stage] else 0.0
-    later_s = sum(
-        max(_expected_s(later, unit_s, input_bytes), round_s if later == kind else 0.0)
-        for later in kinds[stage + 1 :]
-    )
-    done = (earlier_s + share * whole_stage_s) / (earlier_s + whole_stage_s + later_s)
-    return Outlook(done, stage_left_s + later_s if is_known else None)
-
-
-def _weight(kind: str) -> float:
-    return STAGE_WEIGHTS.get(kind, 1.0)
-
-
-def _expected_s(kind: str, unit_s: float, input_bytes: int) -> float:
-    """Return the time of a stage that has not begun, if those before it took `unit_s` for a weight of 1.
-
-    Time beyond what the input's size explains went into a slow function, which says nothing of other stages.
-    """
-    return _weight(kind) * min(unit_s, LEAST_STAGE_S + input_bytes / QUICK_BYTES_PER_S)
+    done = (stage + share) / stages
+    if stage_s < LEAST_ELAPSED_S or share < LEAST_SHARE:
+        return Outlook(done, None)
+    whole = [one for one in running if one[0] not in divided]
+    left_s = max(stage_s * (1 - share) / share, _slowest_left_s(whole))
+    # The pace of the others says nothing of a task that has shown none for so long.
+    paced = {task for task, part, _ in whole if part >= LEAST_TASK_SHARE}
+    unpaced_s = max((took_s for task, _, took_s in whole if task not in paced), default=0.0)
+    return Outlook(done, None if unpaced_s > max(left_s, stage_s / 2) else left_s)
 
 
 def _slowest_left_s(running: Iterable[tuple[int, float, float]]) -> float:

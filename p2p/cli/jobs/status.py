@@ -20,7 +20,7 @@ from msgspec import to_builtins
 from msgspec.structs import replace
 
 from mapreduce.plan import CARRIER_STEP
-from mapreduce.reports.report.progress import TASKS_SHOWN, RunningTask, task_line
+from mapreduce.reports.report.progress import TASKS_SHOWN, RunningTask, stage_left_text, task_line
 from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.event_kinds import ROUTINE_KINDS
 from mapreduce.reports.traces.live import Live
@@ -35,7 +35,7 @@ from mapreduce.reports.traces.trace import (
     TraceEvent,
 )
 from mapreduce.system.peer_names import name_of, named
-from mapreduce.system.plain_text import counted, left_text, plain, seconds_text, size_text
+from mapreduce.system.plain_text import counted, plain, seconds_text, size_text
 from p2p.cli.jobs.traces import summary_fields
 from p2p.client.host_names import hear_of_absent
 from p2p.client.job_client import JobUnknown
@@ -223,9 +223,11 @@ def _summary_lines(view: JobView | None, trace: JobTrace) -> Iterator[str]:
 
 
 def _progress_text(trace: JobTrace) -> str:
-    left = "" if trace.left_s is None else f", {left_text(trace.left_s)}"
-    has_later_stages = trace.stages[-1].started_at_s is None and len(trace.stages) > 1
-    return f"{trace.share_done:.0%}{left}{', if later stages are quick' if has_later_stages else ''}"
+    done = f"{trace.share_done:.0%}"
+    if trace.left_s is None:
+        return done
+    is_last = all(0 <= stage.tasks <= stage.done for stage in trace.stages[:-1])
+    return f"{done}, {stage_left_text(trace.left_s, is_last=is_last)}"
 
 
 def _group_lines(view: JobView) -> Iterator[str]:

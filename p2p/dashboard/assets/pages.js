@@ -21,7 +21,7 @@ function jobsTable(jobs, name = "jobs") {
   if (!jobs.length) return empty("No jobs. Start one with ", code("ringreduce submit JOB INPUT"), ".");
   const progress = (done, { total, word }) =>
     total < 0 ? NONE : meter(done / total, `${count(done)} / ${count(total)}`, TONES.get(word) ?? "");
-  const timeLeft = numeric("Time left", "left_s", (seconds) => (seconds == null ? NONE : roughly(seconds)));
+  const timeLeft = numeric("Time left in it", "left_s", (seconds) => (seconds == null ? NONE : roughly(seconds)));
   return table(name, [
     ...JOB_COLUMNS,
     column("Tasks of the stage", "done", progress),

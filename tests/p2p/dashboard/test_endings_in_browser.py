@@ -20,6 +20,12 @@ from tools.checks.dashboard.scene import dashboard_of
 pytestmark = pytest.mark.slow
 
 PHONE = {"width": 390, "height": 800}
+NOTE_TILES = """() => {
+  window.tiles = [];
+  const note = () => window.tiles.push(document.querySelector(".tiles")?.textContent ?? "");
+  new MutationObserver(note).observe(document.body, { subtree: true, characterData: true, childList: true });
+  note();
+}"""
 
 
 @contextmanager
@@ -117,6 +123,26 @@ def test_a_state_filters_the_history_by_its_badges(site: Site, page: Page) -> No
         page.get_by_role("searchbox").fill(word)
         expect(page.locator("tbody .badge", has_not_text=word)).to_have_count(0)
         expect(page.locator("tbody .badge").first).to_contain_text(word)
+
+
+def test_a_slow_reducer_is_not_nearly_done_and_its_percentage_never_falls(site: Site, page: Page) -> None:
+    job = Job(
+        lambda n: [(n % 8, __import__("time").sleep(0.05))],
+        lambda key, _: [(key, __import__("time").sleep(0.8))],
+        divisible=True,
+    )
+    with site.ring.submit(job, records=list(range(200))) as handle:
+        page.evaluate("id => (location.hash = `#/jobs/${id}`)", handle.id)
+        expect(page.locator(".head")).to_contain_text(handle.id)
+        page.evaluate(NOTE_TILES)
+        expect(page.locator(".head .badge")).to_have_text("committed")
+    tiles = "\n".join(page.evaluate("window.tiles"))
+    shown = re.findall(r"at stage (\d)/2(\d+)%(Time left[a-z ]*)?", tiles)
+    percents = [int(percent) for _, percent, _ in shown]
+    assert percents == sorted(percents)
+    assert {stage for stage, _, _ in shown} == {"1", "2"}
+    for stage, percent, left in shown:
+        assert stage == "2" or (int(percent) <= 50 and left in ("", "Time left in this stage"))
 
 
 def test_the_choice_of_dark_outlasts_a_reload(page: Page) -> None:

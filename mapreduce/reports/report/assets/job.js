@@ -109,7 +109,7 @@ function jobTiles({ isPool, summary, stages, leaders, share_done: share, left_s:
   return figures("tiles", [
     ["Duration", duration(summary.wall_s)],
     share != null && [`Job, at stage ${running + 1}/${stages.length}`, meter(share, `${Math.floor(100 * share)}%`)],
-    leftS != null && [running < stages.length - 1 ? "Time left, if later stages are quick" : "Time left", roughly(leftS)],
+    leftS != null && [running < stages.length - 1 ? "Time left in this stage" : "Time left", roughly(leftS)],
     [isPool ? "Calls done" : "Tasks done", stages.every((stage) => stage.tasks >= 0) ? `${done} / ${count(tasks)}` : done],
     !isPool && ["Input", bytes(summary.input_bytes)],
     !isPool && ["Shuffle", bytes(summary.shuffle_bytes)],

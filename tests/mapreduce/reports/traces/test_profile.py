@@ -146,14 +146,12 @@ def test_the_name_of_an_input_has_no_password_and_no_query() -> None:
 
 
 def test_a_job_whose_second_stage_nearly_ends_is_not_nearly_done() -> None:
-    job = outlook(["map", "reduce"] * 3, 1, 0.9, stage_s=1.8, job_s=11.8, input_bytes=10**9)
-    assert job.share_done == pytest.approx(1.18 / 3.6)
-    assert job.left_s == pytest.approx(24.2)
+    assert outlook(6, 1, 0.9, stage_s=9.0) == pytest.approx((1.9 / 6, 1.0))
 
 
 def test_a_stage_lasts_as_long_as_its_slowest_task() -> None:
     running = [(3, 0.2, 5.0), (4, 0.1, 9.0), (4, 0.5, 1.0)]
-    assert outlook(["map"], 0, 0.9, 10.0, 10.0, running, input_bytes=1).left_s == 20.0
+    assert outlook(1, 0, 0.9, 10.0, running).left_s == 20.0
 
 
 def test_a_comprehension_counts_as_its_function() -> None:
@@ -161,7 +159,7 @@ def test_a_comprehension_counts_as_its_function() -> None:
 
 
 def test_there_is_no_estimate_before_anything_is_done() -> None:
-    assert outlook(["map", "reduce"], 0, 0.0, 60.0, 60.0, input_bytes=1) == (0.0, None)
+    assert outlook(2, 0, 0.0, 60.0) == (0.0, None)
 
 
 def test_a_task_with_a_backup_attempt_counts_once() -> None:

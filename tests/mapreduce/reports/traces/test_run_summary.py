@@ -17,6 +17,7 @@ from mapreduce.reports.traces.amendments import Amendment
 from mapreduce.reports.traces.analysis import build_trace
 from mapreduce.reports.traces.head import Head
 from mapreduce.reports.traces.joining import with_sessions
+from mapreduce.reports.traces.journal import Journal
 from mapreduce.reports.traces.run_summary import SAFE_PREFIX, run_summary
 from mapreduce.reports.traces.trace import JobSummary
 from mapreduce.system.masks import Mask
@@ -57,7 +58,11 @@ def test_a_job_without_a_quorum_needs_attention_and_has_no_time_left() -> None:
     def trace(**more: str) -> Any:
         summary = fields(1, "RUNNING", wall_s=60.0, **more)
         stages = [("map", "main", 1, 2)]
-        return build_trace({}, Head(summary=summary, stages=stages, events=[], counters={}, versions={}))
+        journal = Journal()
+        journal.at_s = 1.0
+        journal.stage(0, 1)
+        head = Head(summary=summary, stages=stages, events=[], counters={}, versions={})
+        return build_trace({1: journal.data}, head)
 
     waiting = trace(condition="QUORUM_LOST", waiting_for="waiting for a quorum")
     assert (trace().left_s is None, waiting.left_s is None) == (False, True)

@@ -12,6 +12,7 @@ import zstandard
 from msgspec.structs import replace
 
 from mapreduce.records.readers import Parquet
+from mapreduce.reports.report.progress import Progress, line
 from mapreduce.reports.traces.live import Live, outlook
 from mapreduce.tasks.attempts.watching import AttemptWatch, taken_input
 from mapreduce.tasks.common.orders import TaskProgress
@@ -21,7 +22,6 @@ from p2p.messages.jobs import RunningView
 from p2p.traces.heads import head_of
 from tests.mapreduce.fake_swarm import FakeSwarm, plan, plan_with
 
-GROUP_AND_SORT = ["map", "reduce", "sample", "map", "reduce"]
 ROWS = 400
 WORDS = [random.Random(number).randbytes(4).hex() for number in range(40)]
 FIELDS = [" ".join(random.Random(number).choices(WORDS, k=130)) for number in range(ROWS)]
@@ -114,23 +114,30 @@ def test_a_batch_counts_once_while_the_next_is_read(tmp_path, monkeypatch, watch
     assert told.bytes_read == 6
 
 
-def test_a_slow_function_does_not_make_the_stages_behind_it_slow():
-    job = outlook(GROUP_AND_SORT, 0, 0.5, 60.0, 60.0, input_bytes=10**6)
-    assert job == pytest.approx((0.5, 60), rel=0.05)
-    assert outlook(GROUP_AND_SORT, 1, 0.0, 0.1, 120.1, input_bytes=10**6).left_s < 2
+def test_a_slow_reducer_never_lowers_the_percentage():
+    moments = [(0, 0.9, 7.0), (1, 0.0, 0.1), (1, 0.06, 1.0), (1, 0.06, 3.0), (1, 0.5, 8.0)]
+    shares = [outlook(2, *moment).share_done for moment in moments]
+    assert shares == sorted(shares)
 
 
-def test_the_reduce_of_a_large_input_counts():
-    assert outlook(["map", "reduce"], 0, 0.5, 60.0, 60.0, input_bytes=10**10).left_s == 84
+def test_a_stage_has_no_time_left_before_its_own_pace_is_known():
+    assert outlook(2, 1, 0.0, 5.0).left_s is None
+    assert outlook(2, 1, 0.9, 0.1).left_s is None  # its empty partitions are done
 
 
-def test_after_two_slow_rounds_a_third_is_expected():
-    job = outlook(["map", "reduce"] * 3, 2, 0.5, 50.0, 150.0, input_bytes=10**6)
-    assert job == pytest.approx((0.5, 150), rel=0.05)
+def test_quick_tasks_say_nothing_of_one_that_shows_no_pace():
+    assert outlook(2, 1, 0.9, 9.0, [(3, 0.0, 9.0)]).left_s is None
+    assert outlook(2, 1, 0.9, 9.0, [(3, 0.0, 2.0)]).left_s == pytest.approx(1)
+
+
+@pytest.mark.parametrize(("number", "words"), [(1, "about 8 s left in this stage"), (2, "about 8 s left")])
+def test_only_the_last_stages_time_is_called_the_jobs(number, words):
+    progress = Progress(stage="map", step="main", done=1, total=2, stage_number=number, stages=2, left_s=8.0)
+    assert line(progress, 8.0).endswith(words)
 
 
 def test_a_slow_fragment_does_not_prolong_its_stage():
-    assert outlook(["map"], 0, 0.5, 60.0, 60.0, [(0, 0.1, 50.0)], divided=[0], input_bytes=1).left_s == 60
+    assert outlook(1, 0, 0.5, 60.0, [(0, 0.1, 50.0)], divided=[0]).left_s == 60
 
 
 def test_on_a_ring_a_task_counts_with_its_size():
@@ -152,5 +159,5 @@ def test_on_a_ring_a_task_counts_with_its_size():
     view = with_stage_share(view, record, uneven)
     share = 0.76 + 0.01 * swarm.done()
     assert view.stage_share == pytest.approx((0, share))
-    assert running_progress(view).job_fraction == pytest.approx(share, rel=0.01)
+    assert running_progress(view).job_fraction == pytest.approx(share / len(view.stages))
     assert head_of(view)["stage_share"] == view.stage_share
