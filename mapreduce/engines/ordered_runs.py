@@ -51,6 +51,10 @@ def run_in_order(
     job: PlannedJob, inputs: Sequence[str], options: Mapping[str, Any], run: Callable[..., T]
 ) -> T:
     """Return `run(job, options)`, which is repeated for each function of a `Job` that shows state."""
+    from mapreduce.engines.run_endings import stored_traces
+    from mapreduce.reports.traces.amendments import Amendment
+    from mapreduce.reports.traces.run_summary import REPLACED
+
     has_delivered = False
 
     def on_part(*part: Any) -> None:
@@ -62,7 +66,8 @@ def run_in_order(
     ordered: set[tuple[str, str]] = set()
     while True:
         try:
-            return run(job, dict(given))
+            with stored_traces() as amend:
+                return run(job, dict(given))
         except TaskFailed as error:
             if error.cause_code is not Cause.HAS_STATE or _is_of_dataset(job):
                 raise
@@ -70,6 +75,7 @@ def run_in_order(
             if found.stage in ordered:
                 raise refusal(error, NOT_GATHERED) from None
         ordered.add(found.stage)
+        amend(Amendment(REPLACED, f"it was run again, since {found.labels[0]} changes `{found.variable}`"))
         tell = options.get("on_message") or partial(print, file=sys.stderr)
         tell(RERUN_LINE.format(label=found.labels[0], variable=found.variable))
         job = replace(job, steps=_in_order(job.steps, *found.stage))

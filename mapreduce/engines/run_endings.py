@@ -23,9 +23,11 @@ import atexit
 import os
 import sys
 import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stderr
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stderr
+from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from io import StringIO
 from opcode import opname
 from types import FrameType
@@ -39,7 +41,7 @@ from mapreduce.system.masks import Mask
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.tasks.attempts.error_lines import error_line
 
-__all__ = ["amend", "amend_latest", "note_end", "note_launch", "note_trace"]
+__all__ = ["amend", "amend_latest", "note_end", "note_launch", "note_trace", "stored_traces"]
 
 Store = Callable[[Amendment], None]
 
@@ -63,10 +65,24 @@ class _Script:
 
 
 _script = _Script()
+_job_of_block: ContextVar[_Job | None] = ContextVar("job_of_block", default=None)
+
+
+@contextmanager
+def stored_traces() -> Iterator[Store]:
+    """Yield a function that amends the job which the block runs, whether or not that has a session."""
+    job = _Job()
+    token = _job_of_block.set(job)
+    try:
+        yield partial(_amend, job)
+    finally:
+        _job_of_block.reset(token)
 
 
 def note_trace(name: str, place: str, store: Store, masks: Sequence[Mask] = ()) -> None:
     """The job of this name has a trace in some place, which `store` amends. Texts pass the masks first."""
+    if (job := _job_of_block.get()) is not None:
+        job.stores[place] = store, masks
     if (member := session_job_in(name)) is None:
         return
     with _script.lock:

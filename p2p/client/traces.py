@@ -177,9 +177,12 @@ class TraceClient(JobClient):
                 raise
         return [one.job_id for one in members[-LOGS_KEPT:]]
 
+    def running(self) -> list[JobSummary]:
+        """Return the jobs that have not ended, without their figures."""
+        return [_listed_summary(row) for row in self.jobs().jobs if not row.state.is_final]
+
     def _all_jobs(self) -> list[JobSummary]:
-        running = [_listed_summary(row) for row in self.jobs().jobs if not row.state.is_final]
-        return [*running, *self.history()]
+        return [*self.running(), *self.history()]
 
     def views(self, rows: Sequence[JobRow]) -> list[JobView]:
         """Return the views of the running jobs among these, as far as they come soon."""

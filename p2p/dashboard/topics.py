@@ -163,12 +163,14 @@ class Topic:
 
     def _failures(self) -> object:
         since_s = time.time() - DAY_S
+        # A session that goes on after a failed job has not failed. Jobs that end meanwhile are listed twice.
+        running = [*self._traces.running(), *local_history.running()]
         here = (job for job in local_history.summaries() if (job.ended_at_s or 0.0) >= since_s)
-        jobs = [*self._traces.history(since_s=since_s), *here]
+        jobs = [*running, *self._traces.history(since_s=since_s), *here]
         # A failed script stands for the jobs that it has started.
         marks = tuple(mark_of(job.job_id) for job in jobs if job.has_failed_script)
         runs = with_sessions(job for job in jobs if not job.name.endswith(marks))
-        failed = [job for job in runs if run_summary(job).needs_attention]
+        failed = [job for job in runs if job.ended_at_s is not None and run_summary(job).needs_attention]
         return list(map(summary_data, sorted(failed, key=lambda job: -(job.ended_at_s or 0.0))))
 
     def _history(self) -> object:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from mapreduce.reports.traces.run_summary import summed_tallies
+from mapreduce.reports.traces.run_summary import REPLACED, summed_tallies
 from mapreduce.reports.traces.session_names import MAX_SESSION_JOBS, SessionJob, session_job_in
 from mapreduce.reports.traces.trace import AttemptRecord, JobSummary, JobTrace, Leadership, StageTrace
 
@@ -75,7 +75,11 @@ def _deciding(jobs: Sequence[JobSummary]) -> JobSummary:
     """Return the job that has the script's end. Else the one that ends last, as jobs of threads overlap."""
     return max(
         reversed(jobs),
-        key=lambda job: (bool(job.script_state), job.ended_at_s is None, job.ended_at_s or 0.0),
+        key=lambda job: (
+            job.script_state not in ("", REPLACED),
+            job.ended_at_s is None,
+            job.ended_at_s or 0.0,
+        ),
     )
 
 

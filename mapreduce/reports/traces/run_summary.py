@@ -29,6 +29,7 @@ __all__ = [
     "FAILED_COMMANDS",
     "FAILURES",
     "MAX_TALLIES",
+    "REPLACED",
     "SAFE_PREFIX",
     "SCRIPT_FAILED",
     "RunSummary",
@@ -42,6 +43,7 @@ __all__ = [
 
 SCRIPT_FAILED = "SCRIPT_FAILED"
 COMMANDS_FAILED = "COMMANDS_FAILED"
+REPLACED = "REPLACED"  # its client has run it again in another way
 FAILURES = ("FAILED", SCRIPT_FAILED, COMMANDS_FAILED)
 _QUORUM_LOST = "QUORUM_LOST"
 _SHOWN_CONDITIONS = ("QUEUED", _QUORUM_LOST)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -65,6 +67,14 @@ def open_run(page: Page, section: str, title: str) -> Locator:
     return page.locator("#findings")
 
 
+def expect_no_attention(site: Site, page: Page, title: str) -> None:
+    """A later failure shows that the list is up to date."""
+    later = site.run("run", "function_raises")
+    go(page, "Ring")
+    expect(page.locator("#needs-attention")).to_contain_text(later.title)
+    assert title not in page.locator("#needs-attention").inner_text()
+
+
 def test_the_top_of_a_page_has_the_terminals_words_on_fallbacks_and_equal_rows(
     site: Site, page: Page
 ) -> None:
@@ -99,6 +109,32 @@ def test_a_failed_run_needs_attention_and_says_why(
     expect(page.locator(".head .badge")).to_have_text(state)
     for text in words:
         expect(findings).to_contain_text(text)
+
+
+@pytest.mark.parametrize("command", ["run", "submit"])
+def test_a_job_that_was_run_again_for_its_state_needs_no_attention(
+    command: str, site: Site, page: Page
+) -> None:
+    title = site.script("seen = []\ndef mapper(line):\n    seen.append(line)\n    yield line, len(seen)")
+    (site.folder / "lines.txt").write_text("a\nb\n" * 1_000)
+    done = site.call(*RINGREDUCE, command, f"{title}.py", "lines.txt", "--split-size", "1K")
+    assert (done.returncode, "gets all rows in order" in done.stderr) == (0, True), done.stderr
+    go(page, "History")
+    expect(page.locator("tr", has_text=title).locator(".badge")).to_have_text(["committed", "replaced"])
+    expect_no_attention(site, page, title)
+
+
+def test_a_script_that_goes_on_after_a_failed_job_needs_no_attention(site: Site, page: Page) -> None:
+    wait = "rows.map(lambda n: time.sleep(60), divisible=True).collect()"
+    title = site.script(f"{SCRIPTS['catches']}\n{wait}")
+    command = (*RINGREDUCE, "python", f"{title}.py")
+    with subprocess.Popen(command, cwd=site.folder, env=os.environ | site.variables) as script:
+        try:
+            go(page, "Ring")
+            expect(page.locator("#running-jobs")).to_contain_text(f"{title} (2 jobs)")
+            expect_no_attention(site, page, title)
+        finally:
+            script.terminate()
 
 
 def test_a_script_of_two_jobs_opens_whole_from_both_lists_with_its_logs(site: Site, page: Page) -> None:

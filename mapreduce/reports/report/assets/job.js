@@ -62,7 +62,7 @@ function summaryNotices({ summary, traceback: stored }, status) {
   const title = stateWord(state).replace(/^./, (first) => first.toUpperCase());
   const waitingFor = status?.waiting_for ?? summary.waiting_for;
   return [
-    error && notice("bad", title, h("span.lines", named(error)), traceback && h("pre", traceback)),
+    error && notice(state === "REPLACED" ? "" : "bad", title, h("span.lines", named(error)), traceback && h("pre", traceback)),
     counts.length > 0 && notice(hasGaps ? "warn" : "", summary.state === "RUNNING" ? "So far" : "Summary",
       h("span.lines", counts.join("\n"))),
     !error && waitingFor && notice("warn", "Waiting", named(waitingFor)),

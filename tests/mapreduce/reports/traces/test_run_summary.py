@@ -50,6 +50,12 @@ def test_a_job_stays_failed_although_its_script_has_caught_the_error() -> None:
     assert entry.job_id == "0123abcd"
 
 
+def test_a_replaced_job_needs_no_attention_and_does_not_decide_its_session() -> None:
+    first = job(1, "FAILED", failure="no", script_state="REPLACED", script_error="it was run again")
+    assert run_summary(first) == ("REPLACED", "it was run again", (), False, False)
+    assert with_sessions([first, job(2)])[0].shown_state == "COMMITTED"
+
+
 def test_the_error_of_a_lost_life_is_not_that_of_its_script() -> None:
     assert run_summary(job(1, script_error="the script ended with exit code 1")).text == ""
 
