@@ -8,8 +8,9 @@ the script                          its state
 ==================================  ===================================================================
 dies of an exception                SCRIPT_FAILED, unless that is the error of its last job
 dies of Ctrl-C                      CANCELLED
-reaches its last line               COMMITTED, even if it has caught the error of its last job
-calls `sys.exit`, or is killed      that of its last job: Python tells no exit handler the exit code
+returns, or exits with 0            COMMITTED, even if it has caught the error of its last job
+exits with a code other than 0      SCRIPT_FAILED, unless its last job has failed
+is killed, or its code is unknown   that of its last job; see `mapreduce.engines.exit_calls`
 ==================================  ===================================================================
 
 A launched script also sums up its jobs for the job that runs it, whose task sees the exit code.
@@ -152,7 +153,10 @@ def _ending(outermost: FrameType, *, has_last_job_failed: bool) -> Amendment | N
     trace = getattr(sys, "last_traceback", None)
     # Test runners set these too, for errors that they have caught.
     if error is None or trace is None or trace.tb_frame is not outermost:
-        return Amendment("COMMITTED") if has_last_job_failed and _has_returned(outermost) else None
+        code = 0 if _has_returned(outermost) else _exit_code(outermost)
+        if has_last_job_failed:
+            return Amendment("COMMITTED") if code == 0 else None
+        return Amendment(SCRIPT_FAILED, f"the script ended with exit code {code}") if code else None
     if isinstance(error, KeyboardInterrupt):
         return Amendment("CANCELLED", "interrupted")
     if has_last_job_failed and isinstance(error, JobError):
@@ -171,6 +175,12 @@ def _outermost_frame() -> FrameType | None:
 
 def _has_returned(frame: FrameType) -> bool:
     return opname[frame.f_code.co_code[frame.f_lasti]] in ("RETURN_VALUE", "RETURN_CONST")
+
+
+def _exit_code(frame: FrameType) -> int | None:
+    from mapreduce.engines.exit_calls import exit_code_at  # few scripts need it
+
+    return exit_code_at(frame)
 
 
 def _forget_parent() -> None:

@@ -91,6 +91,7 @@ def test_the_top_of_a_page_has_the_terminals_words_on_fallbacks_and_equal_rows(
     [
         ("python", "call_raises", "script failed", ["ZeroDivisionError", "Traceback", "1 call failed"]),
         ("python", "finally", "script failed", ["ZeroDivisionError", "Traceback"]),
+        ("plain python", "exits", "script failed", ["exit code 3"]),
         ("each", "command_fails", "commands failed", ["b.txt: exit code 3", "2 done and 1 failed"]),
         ("run", "function_raises", "failed", ["ZeroDivisionError", "Traceback"]),
     ],

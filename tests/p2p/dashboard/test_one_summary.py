@@ -51,9 +51,9 @@ ENTRANCES = {
     "submit": JOBS.keys(),
     "each here": COMMANDS.keys(),
     "each": COMMANDS.keys(),
-    # Only a peer sees the code of `sys.exit`, and no peer gets Ctrl-C.
-    "plain python": SCRIPTS.keys() - {"exits", *POOLS},
-    "python": SCRIPTS.keys() - {"exits"},
+    "plain python": SCRIPTS.keys() - POOLS,
+    "python": SCRIPTS.keys(),
+    # No peer gets Ctrl-C.
     "detach": SCRIPTS.keys() - {"interrupted"},
     "launch": SCRIPTS.keys() - {"interrupted", *POOLS},
 }
