@@ -6,6 +6,7 @@ replaying a trace is never done in a peer's loop.  A client that is reused fetch
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from math import inf
@@ -16,8 +17,9 @@ import msgspec
 from mapreduce.engines.protocol.messages import ATTEMPTS_PER_BALLOT
 from mapreduce.reports.traces.analysis import build_trace, summary_of
 from mapreduce.reports.traces.head import HEAD, unpack_head
-from mapreduce.reports.traces.joining import session_members, session_trace
+from mapreduce.reports.traces.joining import session_members, session_trace, with_sessions
 from mapreduce.reports.traces.output_holders import with_holders
+from mapreduce.reports.traces.session_names import session_job_in
 from mapreduce.reports.traces.trace import JobSummary, JobTrace, LogLine
 from membership.view import Member, Status
 from p2p.bounds import Recent
@@ -29,7 +31,7 @@ from p2p.reasons import Condition
 from p2p.traces.copies import TraceCopy
 from p2p.traces.heads import head_of
 
-__all__ = ["LEFT_OUT", "LogCursor", "TraceClient", "summary_for"]
+__all__ = ["LEFT_OUT", "LogCursor", "TraceClient", "listed_runs", "summary_for"]
 
 MAX_COPIES = 8
 # Once a peer has shown a copy, a better one is awaited for so long: the leader may be dead.
@@ -38,6 +40,7 @@ HOLDERS_WAIT_S = 1.0  # after the first peer has said what it holds
 LISTING_WAIT_S = 1.0  # likewise for a list of jobs, which must not wait long for a silent peer
 MAX_VIEWS = 50  # of running jobs in such a list
 LOGS_KEPT = 64  # peers keep the logs of so many jobs
+EARLIER_JOBS_S = 86_400.0  # peers drop the results of a session's earlier jobs, which its line still counts
 LEFT_OUT = "(more was printed than is kept: lines are left out here)"
 
 AnswerT = TypeVar("AnswerT")
@@ -54,6 +57,26 @@ def summary_for(row: JobRow, known: Mapping[str, JobSummary]) -> JobSummary:
     return msgspec.structs.replace(
         found, wall_s=listed.wall_s or found.wall_s, condition=found.condition or listed.condition
     )
+
+
+def listed_runs(
+    rows: Sequence[JobRow], known: Mapping[str, JobSummary]
+) -> list[tuple[JobSummary, list[JobRow]]]:
+    """Group a list of jobs by session. Each group has the summary that the history shows of it."""
+    listed: defaultdict[str, list[JobRow]] = defaultdict(list)
+    jobs: defaultdict[str, dict[str, JobSummary]] = defaultdict(dict)
+    for job in known.values():
+        if job.ended_at_s is not None:
+            jobs[_run_of(job.name, job.job_id)][job.job_id] = job
+    for row in rows:
+        listed[_run_of(row.name, row.job)].append(row)
+        jobs[_run_of(row.name, row.job)][row.job] = summary_for(row, known)
+    return [(with_sessions(jobs[run].values())[0], own) for run, own in listed.items()]
+
+
+def _run_of(name: str, job: str) -> str:
+    member = session_job_in(name)
+    return job if member is None else member.session
 
 
 def _news_in(job: JobSummary) -> tuple[bool, bool, bool, int]:
@@ -192,8 +215,8 @@ class TraceClient(JobClient):
         return [answer.view for answer in answers if answer is not None and answer.view is not None]
 
     def summaries(self, views: Sequence[JobView], since_s: float) -> dict[str, JobSummary]:
-        """Return, by id, the summaries of these jobs, and of those that have ended since then."""
-        ended = self.history(since_s=since_s, patience_s=LISTING_WAIT_S)
+        """Return, by id, the summaries of these jobs, and of those that have ended since about then."""
+        ended = self.history(since_s=since_s - EARLIER_JOBS_S, patience_s=LISTING_WAIT_S)
         running = [summary_of(head_of(view)["summary"]) for view in views if not view.state.is_final]
         return {one.job_id: one for one in (*ended, *running)}
 

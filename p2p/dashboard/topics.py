@@ -21,7 +21,6 @@ from mapreduce.reports.report.page import report_html
 from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.joining import with_sessions
 from mapreduce.reports.traces.run_summary import run_summary
-from mapreduce.reports.traces.session_names import session_job_in
 from mapreduce.reports.traces.trace import JobSummary, JobTrace, LogLine
 from mapreduce.system.peer_names import name_of, named
 from membership.features import release_of
@@ -33,7 +32,7 @@ from p2p.client.progress import running_progress
 from p2p.client.sending.launched import mark_of
 from p2p.client.shortfall import FORGET_ADVICE, job_warnings, ring_warnings
 from p2p.client.space import room_warnings
-from p2p.client.traces import LogCursor, TraceClient, summary_for
+from p2p.client.traces import LogCursor, TraceClient, listed_runs
 from p2p.dashboard.observer import Observer, ObservingClient
 from p2p.errors import PeerError
 from p2p.messages.jobs import Follow, JobIs, JobRow, JobView
@@ -155,8 +154,7 @@ class Topic:
         rows = self._client.jobs(with_expired=True).jobs
         if rows and time.monotonic() >= self._summaries_at + SELDOM_S:  # every peer reads files for these
             views = self._traces.views(rows)
-            # Peers drop the results of a session's earlier jobs, which its row still counts.
-            self._summaries = self._traces.summaries(views, min(row.born_at_s for row in rows) - DAY_S)
+            self._summaries = self._traces.summaries(views, min(row.born_at_s for row in rows))
             self._left_s = {view.job: one.left_s for view in views if (one := running_progress(view))}
             self._summaries_at = time.monotonic()
         return _job_rows(rows, self._summaries, self._left_s)
@@ -239,26 +237,12 @@ def _job_rows(
     youngest_first: Sequence[JobRow], known: Mapping[str, JobSummary], left_s: Mapping[str, float | None]
 ) -> list[dict[str, Any]]:
     """Return one row for each session, and for each job that has none. It has the id of the history's row."""
-    rows: defaultdict[str, list[JobRow]] = defaultdict(list)
-    jobs: defaultdict[str, dict[str, JobSummary]] = defaultdict(dict)
-    for job in known.values():
-        if job.ended_at_s is not None:
-            jobs[_entry_of(job.name, job.job_id)][job.job_id] = job
-    for row in youngest_first:
-        rows[_entry_of(row.name, row.job)].append(row)
-        jobs[_entry_of(row.name, row.job)][row.job] = summary_for(row, known)
     shown = []
-    for entry, own in rows.items():
-        (summary,) = with_sessions(jobs[entry].values())
+    for summary, own in listed_runs(youngest_first, known):
         row = _joined_row(own)
         row_left_s = left_s.get(row.job) if summary.ended_at_s is None and not summary.condition else None
         shown.append(summary_data(summary) | _progress_of(row) | {"left_s": row_left_s})
     return shown
-
-
-def _entry_of(name: str, job: str) -> str:
-    member = session_job_in(name)
-    return job if member is None else member.session
 
 
 def _joined_row(youngest_first: Sequence[JobRow]) -> JobRow:

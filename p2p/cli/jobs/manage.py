@@ -42,31 +42,32 @@ __all__ = ["attach", "cancel", "jobs", "result", "status"]
 def jobs(format: str, **where_to: Any) -> None:
     """List the jobs of the ring, newest first.
 
+    The jobs of a script's session follow a line for all of them, as in 'history'.
     age_s stops at a job's end, so it is the duration of a finished job. submitted is in local time.
     A failure that no client has followed stays until you remove it. Once it has expired, see 'status'.
     """
     from p2p.cli.jobs.traces import trace_client
-    from p2p.client.traces import summary_for
+    from p2p.client.traces import listed_runs, summary_for
 
     with trace_client(**where_to) as client:
         answer = client.jobs(with_expired=True)
         since_s = min((row.born_at_s for row in answer.jobs), default=None)
         known = {} if since_s is None else client.summaries(client.views(answer.jobs), since_s)
-    rows = [_row(row, summary_for(row, known)) for row in answer.jobs]
     if format == "json":
-        print_json(rows)
+        print_json([_row(row, summary_for(row, known)) for row in answer.jobs])
     else:
-        is_unique = len({row["id"][:ID_CHARS] for row in rows}) == len(rows)  # users may number their ids
-        shown = [
-            {
-                **row,
-                "id": row["id"][:ID_CHARS] if is_unique else row["id"],
-                "state": row["shown_state"],
-                "tasks": "expired" if row["is_expired"] else f"{row['done']}/{row['total']}",
-                "submitted": _local_time(row["born"]),
-            }
-            for row in rows
-        ]
+        is_unique = len({row.job[:ID_CHARS] for row in answer.jobs}) == len(
+            answer.jobs
+        )  # ids may be numbered
+        shown = []
+        for run, rows in listed_runs(answer.jobs, known):
+            is_session = run.job_id != rows[0].job
+            if is_session:
+                shown.append(_session_line(run))
+            for row in rows:
+                line = _line(row, summary_for(row, known))
+                name = f"  {row.name}" if is_session else row.name
+                shown.append(line | {"id": row.job[:ID_CHARS] if is_unique else row.job, "name": name})
         print_table(shown, ("id", "name", "state", "tasks", "leader", "age_s", "submitted", "summary"))
     for node in answer.silent:
         click.echo(f"peer {name_of(node)} did not answer", err=True)
@@ -238,14 +239,20 @@ def cancel(job: str, format: str, **where_to: Any) -> int:  # noqa: ARG001
 
 @contextmanager
 def _client_for(job: str, where: Where) -> Iterator[JobClient]:
-    """Yield a client. If the job proves unknown, but `jobs` still lists its failure, the error says so."""
+    """Yield a client. If the job proves unknown, but `jobs` lists its id, the error says why."""
+    from mapreduce.reports.traces.session_names import session_job_in
     from p2p.client.job_client import JobUnknown, is_id_prefix
 
     with where.client() as client:
         try:
             yield client
         except JobUnknown:
-            rows = client.jobs(job, with_expired=True).jobs if is_id_prefix(job) else ()
+            if not is_id_prefix(job):
+                raise
+            listed = client.jobs(with_expired=True).jobs
+            if any(one.session == job for row in listed if (one := session_job_in(row.name))):
+                raise JobUnknown(f"{job} is a session: name one of its jobs from 'ringreduce jobs'") from None
+            rows = client.jobs(job, with_expired=True).jobs
             if len(rows) != 1 or not rows[0].is_expired:
                 raise
             short = rows[0].job[:ID_CHARS]
@@ -260,6 +267,29 @@ def _client_for(job: str, where: Where) -> Iterator[JobClient]:
 
 def _local_time(at_s: float) -> str:
     return time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(at_s)) if at_s else "-"
+
+
+def _session_line(session: JobSummary) -> dict[str, Any]:
+    from p2p.cli.jobs.traces import summary_fields
+
+    return {
+        "id": session.job_id,
+        "name": session.name,
+        "state": session.shown_state,
+        "tasks": "-",
+        "leader": "-",
+        "age_s": round(session.wall_s, 1),
+        "submitted": _local_time(session.started_at_s),
+        **summary_fields(session),
+    }
+
+
+def _line(row: JobRow, summary: JobSummary) -> dict[str, Any]:
+    return _row(row, summary) | {
+        "state": summary.shown_state,
+        "tasks": "expired" if row.is_expired else f"{row.done}/{max(row.total, 0)}",
+        "submitted": _local_time(row.born_at_s),
+    }
 
 
 def _row(row: JobRow, summary: JobSummary) -> dict[str, Any]:

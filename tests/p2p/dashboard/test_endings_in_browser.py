@@ -14,6 +14,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from mapreduce import Job
 from p2p.cli.jobs.logs import logs
+from p2p.cli.jobs.manage import jobs
 from p2p.client.local_swarm import LocalSwarm
 from tests.p2p.dashboard.runs import RINGREDUCE, SCRIPTS, Site
 from tools.checks.dashboard.browser import checked_page, overflows
@@ -145,7 +146,12 @@ def test_a_script_of_two_jobs_opens_whole_from_both_lists_with_its_logs(site: Si
         open_run(page, section, title)
         for text in ("saw 3", "again 3"):
             expect(page.locator("#logs pre")).to_contain_text(text)
-    printed = site.ask(logs, page.url.rpartition("/")[2])
+    session = page.url.rpartition("/")[2]
+    lines = [re.split(" {2,}", line)[:3] for line in site.ask(jobs).splitlines() if title in line]
+    assert lines[0] == [session, f"{title} (2 jobs)", "COMMITTED"]
+    assert all(f"[{session}]" in name for _, name, _ in lines[1:])
+    assert "name one of its jobs" in site.call(*RINGREDUCE, "cancel", session).stderr
+    printed = site.ask(logs, session)
     assert "saw 3" in printed
     assert "again 3" in printed
 

@@ -90,7 +90,7 @@ def history_line(site: Site, run: Run) -> str:
 
 
 def summaries(site: Site, job: str) -> Iterator[tuple[str, str, str]]:
-    """Yield each place that has JSON, with its state and text. Lists of the ring lack ended pools."""
+    """Yield each place with its state and text. Lists of the ring lack ended pools."""
     told = site.json(status, job)
     yield "status", told["shown_state"], told["summary"]
     site.ask(report, job, "-o", str(site.folder / "report.html"))
@@ -101,9 +101,10 @@ def summaries(site: Site, job: str) -> Iterator[tuple[str, str, str]]:
         yield from (
             (place, row["shown_state"], row["text"]) for row in found if row["job_id"].startswith(job)
         )
-    listed = [row for row in site.json(jobs) if row["id"].startswith(job) or f"[{job}]" in row["name"]]
-    if (listed and told["shown_state"] != "COMMITTED") or len(job) > 8:  # it lists a session's jobs singly
-        yield from (("ringreduce jobs", row["shown_state"], row["summary"]) for row in listed[:1])
+    for line in site.ask(jobs).splitlines():
+        if line.startswith(job):
+            cells = re.split(" {2,}", line, maxsplit=7)
+            yield "ringreduce jobs", cells[2], "".join(cells[7:])
 
 
 @pytest.mark.slow
@@ -121,6 +122,7 @@ def test_all_places_show_the_same_summary(entrance: str, ending: str, site: Site
     assert places >= {"status", "report", "page", "history"}
     assert ("failures" in places) == ("FAILED" in state)
     assert entrance not in ("submit", "detach", "launch") or places >= {"jobs", "ringreduce jobs"}
+    assert ("jobs" in places) == ("ringreduce jobs" in places) or ending in POOLS
     text = found[0][2]
     assert found == [(place, state, text) for place, _, _ in found]
     assert state in line.split()
