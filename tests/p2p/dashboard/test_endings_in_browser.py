@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import re
 import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -156,6 +157,18 @@ def test_a_script_of_two_jobs_opens_whole_from_both_lists_with_its_logs(site: Si
     assert "again 3" in printed
 
 
+def test_after_ctrl_c_the_page_says_what_is_safe_in_a_cache(site: Site, page: Page) -> None:
+    title = site.script(
+        "def interrupt(n, pid=os.getpid()):\n    os.kill(pid, signal.SIGINT)\n    time.sleep(60)\n"
+        "paid = rows.map(good, cache='safe')\npaid.collect()\npaid.map(interrupt).repartition(1).collect()"
+    )
+    done = site.call(sys.executable, f"{title}.py")
+    findings = open_run(page, "History", title)
+    expect(page.locator(".head .badge")).to_have_text("cancelled")
+    expect(findings).to_contain_text(re.findall(r"\d+ results safe in cache 'safe'", done.stderr)[0])
+    expect(page.locator("main")).not_to_contain_text("no counters")
+
+
 def test_a_state_filters_the_history_by_its_badges(site: Site, page: Page) -> None:
     site.run("python", "script_raises")
     for _ in range(10):  # a short table has no filter
@@ -179,6 +192,7 @@ def test_a_slow_reducer_is_not_nearly_done_and_its_percentage_never_falls(site: 
         expect(page.locator(".head")).to_contain_text(handle.id)
         page.evaluate(NOTE_TILES)
         expect(page.locator(".head .badge")).to_have_text("committed")
+        wall_s = handle.trace().summary.wall_s
     tiles = "\n".join(page.evaluate("window.tiles"))
     shown = re.findall(r"at stage (\d)/2(\d+)%(Time left[a-z ]*)?", tiles)
     percents = [int(percent) for _, percent, _ in shown]
@@ -186,6 +200,9 @@ def test_a_slow_reducer_is_not_nearly_done_and_its_percentage_never_falls(site: 
     assert {stage for stage, _, _ in shown} == {"1", "2"}
     for stage, percent, left in shown:
         assert stage == "2" or (int(percent) <= 50 and left in ("", "Time left in this stage"))
+    # The reduce task is divided, and the times of its parts overlap.
+    times_s = re.findall(r"([\d.]+) s\b", page.locator("#stages").inner_text())
+    assert max(map(float, times_s)) <= wall_s + 0.01
 
 
 def test_the_choice_of_dark_outlasts_a_reload(page: Page) -> None:

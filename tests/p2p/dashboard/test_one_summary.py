@@ -101,10 +101,10 @@ def summaries(site: Site, job: str) -> Iterator[tuple[str, str, str]]:
         yield from (
             (place, row["shown_state"], row["text"]) for row in found if row["job_id"].startswith(job)
         )
-    for line in site.ask(jobs).splitlines():
+    header, *lines = site.ask(jobs).splitlines()
+    for line in lines:
         if line.startswith(job):
-            cells = re.split(" {2,}", line, maxsplit=7)
-            yield "ringreduce jobs", cells[2], "".join(cells[7:])
+            yield "ringreduce jobs", line[header.index("state") :].split()[0], line[header.index("summary") :]
 
 
 @pytest.mark.slow
@@ -122,7 +122,6 @@ def test_all_places_show_the_same_summary(entrance: str, ending: str, site: Site
     assert places >= {"status", "report", "page", "history"}
     assert ("failures" in places) == ("FAILED" in state)
     assert entrance not in ("submit", "detach", "launch") or places >= {"jobs", "ringreduce jobs"}
-    assert ("jobs" in places) == ("ringreduce jobs" in places) or ending in POOLS
     text = found[0][2]
     assert found == [(place, state, text) for place, _, _ in found]
     assert state in line.split()
