@@ -3,6 +3,8 @@
 Python tells no exit handler the code. Replacing `sys.exit` would show it, but a script that has imported the
 original could then no longer pickle it. So this reads the call at which the script's own frame has stopped.
 It knows a number, a text and a global variable. Anything else is unknown, as is a call within a function.
+
+Shell: looks at the running program.
 """
 
 from __future__ import annotations

@@ -120,7 +120,7 @@ def _longest_first(progress: Progress) -> list[RunningTask]:
 
 def stage_left_text(left_s: float, *, is_last: bool) -> str:
     """Return a stage's time left, which is the job's only in the last stage."""
-    return left_text(left_s) + ("" if is_last else " in this stage")
+    return left_text(left_s) if is_last else f"{left_text(left_s)} in this stage"
 
 
 def _job_facts(progress: Progress) -> list[str]:
