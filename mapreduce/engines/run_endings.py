@@ -8,8 +8,9 @@ the script                          its state
 ==================================  ===================================================================
 dies of an exception                SCRIPT_FAILED, unless that is the error of its last job
 dies of Ctrl-C                      CANCELLED
-reaches its last line               COMMITTED, even if it has caught the error of its last job
-calls `sys.exit`, or is killed      that of its last job: Python tells no exit handler the exit code
+returns, or exits with 0            COMMITTED, even if it has caught the error of its last job
+exits with a code other than 0      SCRIPT_FAILED, unless its last job has failed
+is killed, or its code is unknown   that of its last job; see `mapreduce.engines.exit_calls`
 ==================================  ===================================================================
 
 A launched script also sums up its jobs for the job that runs it, whose task sees the exit code.
@@ -23,9 +24,11 @@ import atexit
 import os
 import sys
 import threading
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import redirect_stderr
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stderr
+from contextvars import ContextVar
 from dataclasses import dataclass, field
+from functools import partial
 from io import StringIO
 from opcode import opname
 from types import FrameType
@@ -39,7 +42,7 @@ from mapreduce.system.masks import Mask
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.tasks.attempts.error_lines import error_line
 
-__all__ = ["amend", "amend_latest", "note_end", "note_launch", "note_trace"]
+__all__ = ["amend", "amend_latest", "note_end", "note_launch", "note_trace", "stored_traces"]
 
 Store = Callable[[Amendment], None]
 
@@ -63,10 +66,24 @@ class _Script:
 
 
 _script = _Script()
+_job_of_block: ContextVar[_Job | None] = ContextVar("job_of_block", default=None)
+
+
+@contextmanager
+def stored_traces() -> Iterator[Store]:
+    """Yield a function that amends the job which the block runs, whether or not that has a session."""
+    job = _Job()
+    token = _job_of_block.set(job)
+    try:
+        yield partial(_amend, job)
+    finally:
+        _job_of_block.reset(token)
 
 
 def note_trace(name: str, place: str, store: Store, masks: Sequence[Mask] = ()) -> None:
     """The job of this name has a trace in some place, which `store` amends. Texts pass the masks first."""
+    if (job := _job_of_block.get()) is not None:
+        job.stores[place] = store, masks
     if (member := session_job_in(name)) is None:
         return
     with _script.lock:
@@ -136,7 +153,10 @@ def _ending(outermost: FrameType, *, has_last_job_failed: bool) -> Amendment | N
     trace = getattr(sys, "last_traceback", None)
     # Test runners set these too, for errors that they have caught.
     if error is None or trace is None or trace.tb_frame is not outermost:
-        return Amendment("COMMITTED") if has_last_job_failed and _has_returned(outermost) else None
+        code = 0 if _has_returned(outermost) else _exit_code(outermost)
+        if has_last_job_failed:
+            return Amendment("COMMITTED") if code == 0 else None
+        return Amendment(SCRIPT_FAILED, f"the script ended with exit code {code}") if code else None
     if isinstance(error, KeyboardInterrupt):
         return Amendment("CANCELLED", "interrupted")
     if has_last_job_failed and isinstance(error, JobError):
@@ -155,6 +175,12 @@ def _outermost_frame() -> FrameType | None:
 
 def _has_returned(frame: FrameType) -> bool:
     return opname[frame.f_code.co_code[frame.f_lasti]] in ("RETURN_VALUE", "RETURN_CONST")
+
+
+def _exit_code(frame: FrameType) -> int | None:
+    from mapreduce.engines.exit_calls import exit_code_at  # few scripts need it
+
+    return exit_code_at(frame)
 
 
 def _forget_parent() -> None:

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +15,7 @@ from playwright.sync_api import Browser, Locator, Page, expect
 
 from mapreduce import Job
 from p2p.cli.jobs.logs import logs
+from p2p.cli.jobs.manage import jobs
 from p2p.client.local_swarm import LocalSwarm
 from tests.p2p.dashboard.runs import RINGREDUCE, SCRIPTS, Site
 from tools.checks.dashboard.browser import checked_page, overflows
@@ -20,6 +24,12 @@ from tools.checks.dashboard.scene import dashboard_of
 pytestmark = pytest.mark.slow
 
 PHONE = {"width": 390, "height": 800}
+NOTE_TILES = """() => {
+  window.tiles = [];
+  const note = () => window.tiles.push(document.querySelector(".tiles")?.textContent ?? "");
+  new MutationObserver(note).observe(document.body, { subtree: true, characterData: true, childList: true });
+  note();
+}"""
 
 
 @contextmanager
@@ -59,6 +69,14 @@ def open_run(page: Page, section: str, title: str) -> Locator:
     return page.locator("#findings")
 
 
+def expect_no_attention(site: Site, page: Page, title: str) -> None:
+    """A later failure shows that the list is up to date."""
+    later = site.run("run", "function_raises")
+    go(page, "Ring")
+    expect(page.locator("#needs-attention")).to_contain_text(later.title)
+    assert title not in page.locator("#needs-attention").inner_text()
+
+
 def test_the_top_of_a_page_has_the_terminals_words_on_fallbacks_and_equal_rows(
     site: Site, page: Page
 ) -> None:
@@ -75,6 +93,7 @@ def test_the_top_of_a_page_has_the_terminals_words_on_fallbacks_and_equal_rows(
     [
         ("python", "call_raises", "script failed", ["ZeroDivisionError", "Traceback", "1 call failed"]),
         ("python", "finally", "script failed", ["ZeroDivisionError", "Traceback"]),
+        ("plain python", "exits", "script failed", ["exit code 3"]),
         ("each", "command_fails", "commands failed", ["b.txt: exit code 3", "2 done and 1 failed"]),
         ("run", "function_raises", "failed", ["ZeroDivisionError", "Traceback"]),
     ],
@@ -95,6 +114,32 @@ def test_a_failed_run_needs_attention_and_says_why(
         expect(findings).to_contain_text(text)
 
 
+@pytest.mark.parametrize("command", ["run", "submit"])
+def test_a_job_that_was_run_again_for_its_state_needs_no_attention(
+    command: str, site: Site, page: Page
+) -> None:
+    title = site.script("seen = []\ndef mapper(line):\n    seen.append(line)\n    yield line, len(seen)")
+    (site.folder / "lines.txt").write_text("a\nb\n" * 1_000)
+    done = site.call(*RINGREDUCE, command, f"{title}.py", "lines.txt", "--split-size", "1K")
+    assert (done.returncode, "gets all rows in order" in done.stderr) == (0, True), done.stderr
+    go(page, "History")
+    expect(page.locator("tr", has_text=title).locator(".badge")).to_have_text(["committed", "replaced"])
+    expect_no_attention(site, page, title)
+
+
+def test_a_script_that_goes_on_after_a_failed_job_needs_no_attention(site: Site, page: Page) -> None:
+    wait = "rows.map(lambda n: time.sleep(60), divisible=True).collect()"
+    title = site.script(f"{SCRIPTS['catches']}\n{wait}")
+    command = (*RINGREDUCE, "python", f"{title}.py")
+    with subprocess.Popen(command, cwd=site.folder, env=os.environ | site.variables) as script:
+        try:
+            go(page, "Ring")
+            expect(page.locator("#running-jobs")).to_contain_text(f"{title} (2 jobs)")
+            expect_no_attention(site, page, title)
+        finally:
+            script.terminate()
+
+
 def test_a_script_of_two_jobs_opens_whole_from_both_lists_with_its_logs(site: Site, page: Page) -> None:
     title = site.script("rows.map(good).collect()\nrows.map(lambda n: print('again', n)).collect()")
     assert site.call(*RINGREDUCE, "python", f"{title}.py").returncode == 0
@@ -102,9 +147,26 @@ def test_a_script_of_two_jobs_opens_whole_from_both_lists_with_its_logs(site: Si
         open_run(page, section, title)
         for text in ("saw 3", "again 3"):
             expect(page.locator("#logs pre")).to_contain_text(text)
-    printed = site.ask(logs, page.url.rpartition("/")[2])
+    session = page.url.rpartition("/")[2]
+    lines = [re.split(" {2,}", line)[:3] for line in site.ask(jobs).splitlines() if title in line]
+    assert lines[0] == [session, f"{title} (2 jobs)", "COMMITTED"]
+    assert all(f"[{session}]" in name for _, name, _ in lines[1:])
+    assert "name one of its jobs" in site.call(*RINGREDUCE, "cancel", session).stderr
+    printed = site.ask(logs, session)
     assert "saw 3" in printed
     assert "again 3" in printed
+
+
+def test_after_ctrl_c_the_page_says_what_is_safe_in_a_cache(site: Site, page: Page) -> None:
+    title = site.script(
+        "def interrupt(n, pid=os.getpid()):\n    os.kill(pid, signal.SIGINT)\n    time.sleep(60)\n"
+        "paid = rows.map(good, cache='safe')\npaid.collect()\npaid.map(interrupt).repartition(1).collect()"
+    )
+    done = site.call(sys.executable, f"{title}.py")
+    findings = open_run(page, "History", title)
+    expect(page.locator(".head .badge")).to_have_text("cancelled")
+    expect(findings).to_contain_text(re.findall(r"\d+ results safe in cache 'safe'", done.stderr)[0])
+    expect(page.locator("main")).not_to_contain_text("no counters")
 
 
 def test_a_state_filters_the_history_by_its_badges(site: Site, page: Page) -> None:
@@ -117,6 +179,30 @@ def test_a_state_filters_the_history_by_its_badges(site: Site, page: Page) -> No
         page.get_by_role("searchbox").fill(word)
         expect(page.locator("tbody .badge", has_not_text=word)).to_have_count(0)
         expect(page.locator("tbody .badge").first).to_contain_text(word)
+
+
+def test_a_slow_reducer_is_not_nearly_done_and_its_percentage_never_falls(site: Site, page: Page) -> None:
+    job = Job(
+        lambda n: [(n % 8, __import__("time").sleep(0.05))],
+        lambda key, _: [(key, __import__("time").sleep(0.8))],
+        divisible=True,
+    )
+    with site.ring.submit(job, records=list(range(200))) as handle:
+        page.evaluate("id => (location.hash = `#/jobs/${id}`)", handle.id)
+        expect(page.locator(".head")).to_contain_text(handle.id)
+        page.evaluate(NOTE_TILES)
+        expect(page.locator(".head .badge")).to_have_text("committed")
+        wall_s = handle.trace().summary.wall_s
+    tiles = "\n".join(page.evaluate("window.tiles"))
+    shown = re.findall(r"at stage (\d)/2(\d+)%(Time left[a-z ]*)?", tiles)
+    percents = [int(percent) for _, percent, _ in shown]
+    assert percents == sorted(percents)
+    assert {stage for stage, _, _ in shown} == {"1", "2"}
+    for stage, percent, left in shown:
+        assert stage == "2" or (int(percent) <= 50 and left in ("", "Time left in this stage"))
+    # The reduce task is divided, and the times of its parts overlap.
+    times_s = re.findall(r"([\d.]+) s\b", page.locator("#stages").inner_text())
+    assert max(map(float, times_s)) <= wall_s + 0.01
 
 
 def test_the_choice_of_dark_outlasts_a_reload(page: Page) -> None:

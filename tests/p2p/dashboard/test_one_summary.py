@@ -51,9 +51,9 @@ ENTRANCES = {
     "submit": JOBS.keys(),
     "each here": COMMANDS.keys(),
     "each": COMMANDS.keys(),
-    # Only a peer sees the code of `sys.exit`, and no peer gets Ctrl-C.
-    "plain python": SCRIPTS.keys() - {"exits", *POOLS},
-    "python": SCRIPTS.keys() - {"exits"},
+    "plain python": SCRIPTS.keys() - POOLS,
+    "python": SCRIPTS.keys(),
+    # No peer gets Ctrl-C.
     "detach": SCRIPTS.keys() - {"interrupted"},
     "launch": SCRIPTS.keys() - {"interrupted", *POOLS},
 }
@@ -90,7 +90,7 @@ def history_line(site: Site, run: Run) -> str:
 
 
 def summaries(site: Site, job: str) -> Iterator[tuple[str, str, str]]:
-    """Yield each place that has JSON, with its state and text. Lists of the ring lack ended pools."""
+    """Yield each place with its state and text. Lists of the ring lack ended pools."""
     told = site.json(status, job)
     yield "status", told["shown_state"], told["summary"]
     site.ask(report, job, "-o", str(site.folder / "report.html"))
@@ -101,9 +101,10 @@ def summaries(site: Site, job: str) -> Iterator[tuple[str, str, str]]:
         yield from (
             (place, row["shown_state"], row["text"]) for row in found if row["job_id"].startswith(job)
         )
-    listed = [row for row in site.json(jobs) if row["id"].startswith(job) or f"[{job}]" in row["name"]]
-    if (listed and told["shown_state"] != "COMMITTED") or len(job) > 8:  # it lists a session's jobs singly
-        yield from (("ringreduce jobs", row["shown_state"], row["summary"]) for row in listed[:1])
+    header, *lines = site.ask(jobs).splitlines()
+    for line in lines:
+        if line.startswith(job):
+            yield "ringreduce jobs", line[header.index("state") :].split()[0], line[header.index("summary") :]
 
 
 @pytest.mark.slow
