@@ -268,10 +268,6 @@ class HeldRows:
         """Whether some of these rows have been held."""
         return bool(self._among(task, start, stop))
 
-    def reported_on(self, task: int) -> str:
-        """Return the machine on which a task's first held rows have failed last, or ""."""
-        return next((rows.node for rows in self._among(task, 0, inf)), "")
-
     def is_down(self, node: str) -> bool:
         """Whether other machines should get the stage's work."""
         return node in self._down

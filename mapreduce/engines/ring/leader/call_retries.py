@@ -81,14 +81,17 @@ class CallRetries:
         return tuple([CallFailure(*call) for call in calls])
 
     def rows_held(self, attempt: GrantedAttempt, call: FailedCall, failure: Failure, now: float) -> str:
-        """End an attempt with held rows. Return why the job fails; "" if it goes on."""
+        """End an attempt with held rows. Return why the job fails; "" if it goes on.
+
+        It is a map attempt, since the planner never lets a function with a fallback follow a reducer.
+        """
         task, node = attempt.task, attempt.worker
         suitability = self._suitability
         why = self.held.ended(attempt, call, failure.message, node, self._able(task))
         if self.held.is_down(node) and call.hold != Hold.STALE:
             suitability.rests.rest(node, now)
         self._with_held_rows.add(task)
-        self._shun_for_held(task, now)
+        self._shun(task, now)
         return why
 
     def go_on(self, now: float, *, has_gaps: bool) -> bool:
@@ -101,14 +104,7 @@ class CallRetries:
     def _shun_for_all_held(self, now: float) -> None:
         self._with_held_rows = {task for task in self._with_held_rows if not self._pool.is_committed(task)}
         for task in sorted(self._with_held_rows):
-            self._shun_for_held(task, now)
-
-    def _shun_for_held(self, task: int, now: float) -> None:
-        """A reduce task moves only if its partition is sent elsewhere."""
-        self._shun(task, now)
-        reducers, node = self._suitability.reducers, self.held.reported_on(task)
-        if reducers is not None and self._pool.waits(task) and node in self._pool.avoids(task):
-            reducers.failed(NodeId(node), task, self._suitability.workers)
+            self._shun(task, now)
 
     def is_outdated(self, attempt: GrantedAttempt, call: FailedCall, replayed_rows: int) -> bool:
         """Whether a twin of the attempt has meanwhile saved the row's result, or counted this try."""

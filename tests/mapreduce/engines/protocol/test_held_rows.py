@@ -270,7 +270,6 @@ def test_of_a_divided_task_only_the_rows_from_the_held_one_on_wait():
     assert [call.row for call in held.told(0, "a", 25)] == [20]
     assert not held.told(0, "a", 15, 20)
     assert [held.avoided(0, stage.able, start, start + 5) for start in (0, 14, 20)] == [set(), {"b"}, {"a"}]
-    assert (held.reported_on(0), held.reported_on(1)) == ("a", "")
     stage.tape("a")
     assert stage.pool.held_rows[0] == [Fragment(20, 30)]
     stage.end(0, Hold.WAITS, "a", Fragment(14, 20), row=18)
