@@ -8,6 +8,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.interfaces.datasets.running import actions
+from mapreduce.system import collector
 from mapreduce.system.collector import MANY_OBJECTS, no_collections
 
 
@@ -62,3 +63,10 @@ def test_a_loop_around_collect_of_few_rows_searches_no_old_objects(monkeypatch: 
         rows.collect()
         monkeypatch.setattr(gc, "freeze", lambda: pytest.fail("that would make a search due"))
         assert len(rows.collect()) == 2 * MANY_OBJECTS
+
+
+def test_a_program_that_has_turned_the_collector_off_gets_no_search(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(collector, "_is_search_due", True)
+    monkeypatch.setattr(gc, "collect", lambda: pytest.fail("the program has turned it off"))
+    with no_collections(), collector.many_rows():
+        pass

@@ -6,6 +6,7 @@ from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -70,7 +71,7 @@ def test_a_package_that_cannot_be_had_becomes_optional_but_no_peer_takes_its_own
         top, fast = code.environment.installed
         if not code.environment.unserved:
             raise PackagesNotThere("peers lack it", (f"arm/{DIGEST}",))
-        if has_other_version or top.needs or not fast.is_optional:
+        if has_other_version or top.needs or fast.is_imported or not fast.is_optional:
             raise PackagesNotThere("no peer can run the job", ())
         return "accepted"
 
@@ -83,3 +84,11 @@ def test_a_package_that_cannot_be_had_becomes_optional_but_no_peer_takes_its_own
     refusal = pytest.raises(PackagesNotThere, match="--no-send-imports")
     with refusal if has_other_version else nullcontext():
         assert submitted_with_packages(ring, code, shipment, submit, print, None) == "accepted"
+
+
+def test_a_refused_job_is_not_offered_again_unchanged() -> None:
+    code = JobCode(job=b"", files={}, file=None, digest="", environment=JobEnvironment())
+    submit = Mock(side_effect=PackagesNotThere("no peer can run the job", ()))
+    with pytest.raises(PackagesNotThere):
+        submitted_with_packages(Mock(), code, None, submit, print, None)
+    submit.assert_called_once()

@@ -69,6 +69,23 @@ def check(seed):
         assert len(stages["join reduce"]) > 1, query.words
 
 
+def test_a_function_with_a_fallback_never_runs_in_a_joins_tasks():
+    """On a ring, its held rows may have to move to any peer, which a reduce task cannot."""
+    rows = rr.items([{"k": 1}])
+    joined = rows.join(rows, "k")
+    with rr.session(inline=True):
+        assert "tasks of its own" not in joined.map(len).explain()
+        assert "tasks of its own" in joined.map(len, fallback=max).explain()
+
+
+def test_a_broadcast_join_needs_no_shuffle_although_functions_follow_it():
+    right = rr.items([1, 2]).map(lambda n: {"k": n, "square": n * n})
+    rows = rr.items([{"k": 2}]).join(right, "k", broadcast=True).map(lambda row: row["square"]).map(str)
+    with rr.session(inline=True) as session:
+        assert rows.collect() == ["4"]
+    assert [report["reduce_tasks"] for report in session.reports] == [0, 0]
+
+
 @pytest.mark.parametrize("seed", range(24))
 def test_a_generated_join_is_right_stores_no_table_and_keeps_a_small_ones_order_and_parts(seed):
     check(seed)

@@ -12,6 +12,7 @@ import pandas as pd
 import pytest
 import ringreduce as rr
 
+from mapreduce.interfaces.datasets import reused_rows
 from mapreduce.interfaces.datasets.reused_rows import as_given
 from mapreduce.records import compiled
 
@@ -141,6 +142,14 @@ def test_no_row_beyond_a_batch_is_read():
     source = iter(range(10))
     assert next(as_given(source, 2)) == 0
     assert next(source) == 2
+
+
+def test_a_dict_with_an_array_is_copied_without_the_slow_walk(monkeypatch):
+    monkeypatch.setattr(reused_rows._Copier, "_copied", lambda *_: pytest.fail("that is slow"))
+    row = {"id": 1, "vector": np.zeros(2)}
+    (copied,) = as_given(iter([row]))
+    row["vector"][0] = 1
+    assert copied["vector"].tolist() == [0, 0]
 
 
 def test_an_empty_tuple_stays_a_tuple(monkeypatch):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import random
 from collections.abc import Callable, Iterator
 from datetime import date
@@ -81,8 +82,9 @@ def test_slices_with_different_columns_make_the_part_of_their_split(seed: int, t
         for _ in range(8)
     ]
     for name in "ab":
-        (tmp_path / f"{name}.txt").write_text("".join(f"{rng.randrange(8)}\n" for _ in range(4)))
-    rows = rr.read(tmp_path / "*.txt").flat_map(lambda line: results[int(line)], divisible=True)
+        lines = b"".join(b"%d\n" % rng.randrange(8) for _ in range(4))
+        (tmp_path / f"{name}.gz").write_bytes(gzip.compress(lines))  # plain text would get splits instead
+    rows = rr.read(tmp_path / "*.gz").flat_map(lambda line: results[int(line)], divisible=True)
     out_format = rng.choice(["csv", "csv-header", ""])
 
     def write(path: str) -> None:
@@ -93,6 +95,7 @@ def test_slices_with_different_columns_make_the_part_of_their_split(seed: int, t
         write(str(tmp_path / "again"))
     [report] = session.reports
     assert (report["map_tasks"], report["reduce_tasks"]) == (8, 0)
+    assert len(list((tmp_path / "again").glob("part-*"))) <= 2
 
 
 def ragged(table: Any) -> Iterator[Any]:

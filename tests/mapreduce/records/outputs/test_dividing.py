@@ -8,11 +8,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import ringreduce as rr
 
 from mapreduce.engines.finishing_jobs import FinishingJobs
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.records.outputs import file_plans, finishing
 from mapreduce.records.outputs.destinations import destination_of, styled
+from mapreduce.records.outputs.dividing import DividedOutput
+from mapreduce.records.outputs.finishing import WaitingParts
 from mapreduce.records.outputs.part_writing import write_part
 from mapreduce.records.outputs.publishing import Output
 from mapreduce.records.outputs.remote_outputs import RemoteOutput
@@ -67,6 +70,25 @@ def test_workers_write_the_same_files_even_if_their_tasks_run_twice(
     workers = FinishingJobs(twice, {"on_message": pytest.fail})
     filled(destination_of(URL, style, workers=workers), style, *parts).finish()
     assert files_at(URL) == files_at(str(tmp_path))
+
+
+def test_a_staged_value_that_does_not_fit_widens_the_tables_column(monkeypatch: pytest.MonkeyPatch) -> None:
+    pa = pytest.importorskip("pyarrow")
+
+    def commit(output: DividedOutput, part: int, attempt: int) -> bool:
+        """Stage the part first, as a peer does."""
+        staging = WaitingParts.staging(output)
+        assert staging is not None
+        path = output.attempt_path(part, attempt)
+        output.adopt(part, attempt, stage(UrlStorage(output.path), staging, path, f"staged-{part}"))
+        return WaitingParts.commit(output, part, attempt)
+
+    narrow = pa.table({"day": [1], "v": pa.array([0.5], pa.float32())})
+    with rr.session(inline=True):
+        rr.items([{"n": 0}]).map_tables(lambda _: narrow).write_parquet(URL, partition_by="day")
+        monkeypatch.setattr(DividedOutput, "commit", commit)
+        rr.items([{"day": 1, "v": 0.1}]).write_parquet(URL, partition_by="day", replace_partitions=True)
+        assert rr.read_parquet(URL).collect() == [{"v": 0.1, "day": 1}]
 
 
 @pytest.mark.parametrize("copies", [False, True])

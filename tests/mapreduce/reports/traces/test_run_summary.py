@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import ringreduce as rr
@@ -21,6 +23,8 @@ from mapreduce.reports.traces.journal import Journal
 from mapreduce.reports.traces.run_summary import SAFE_PREFIX, run_summary
 from mapreduce.reports.traces.trace import JobSummary
 from mapreduce.system.masks import Mask
+from mapreduce.tasks.common.orders import TaskDone
+from mapreduce.tasks.noticing import notices
 
 
 def fields(number: int, state: str, **more: Any) -> dict[str, Any]:
@@ -115,6 +119,20 @@ def test_what_tells_a_client_of_state_is_no_traceback() -> None:
     error = TaskFailed("it changes `seen`", '[["main", "map"], "seen"]').because(Cause.HAS_STATE)
     recorder.end("job", {"counters": {}, **dict.fromkeys(totals, 0)}, error)
     assert recorder.trace().traceback == ""
+
+
+def test_a_task_without_notices_does_not_have_all_earlier_ones_sorted_again(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    done = Recorder.done
+
+    def without_sorting(recorder: Recorder, report: TaskDone) -> None:
+        with patch.object(notices, "merged", side_effect=AssertionError):
+            done(recorder, replace(report, notices=()))
+
+    monkeypatch.setattr(Recorder, "done", without_sorting)
+    with rr.session(inline=True):
+        assert rr.items([1]).map(str).collect() == ["1"]
 
 
 def test_a_scripts_last_words_name_its_exception_and_no_secret() -> None:

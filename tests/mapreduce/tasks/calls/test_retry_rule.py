@@ -28,6 +28,8 @@ TABLE = {
     "a stale process": ({"failures": 5, "may_be_stale": True}, Then.NEW_PROCESS, 4, 0),
     "a new one is not": ({"failures": 5, "ended": 4, "may_be_stale": True}, Then.FAIL, 5, 0),
     "no try left": ({"failures": 5}, Then.FAIL, 5, 0),
+    "an early pause": ({"is_spaced": True, "most": 3}, Then.RETRY, 1, 6),
+    "no second one": ({"has_paused_early": True, "failures": 2, "most": 3}, Then.NEW_PROCESS, 2, 0),
     "no name, no pause": ({"failures": 3, "name": ""}, Then.RETRY, 3, 0),
 }  # fmt: skip
 

@@ -1,6 +1,7 @@
 """A declared function is retried where it is, even if its task cannot be divided."""
 
 import os
+import sys
 import threading
 from collections import Counter
 from dataclasses import replace
@@ -114,6 +115,20 @@ def test_a_bad_row_fails_the_job_and_only_a_stale_process_repeats_the_task(
     calls = Counter(line for line, _ in busy.calls)
     assert (calls["49"], calls["50"]) == (1 + holds_objects, 3 + holds_objects)
     assert "whole tasks" not in str(failed.value)
+
+
+def test_a_function_with_a_fallback_that_exits_for_one_row_repeats_no_other_call(busy, monkeypatch):
+    monkeypatch.setattr(held_objects, "may_hold_objects", lambda *_: True)
+
+    def exiting(line):
+        busy.call(line, 0.1)
+        return sys.exit(1) if line == "5" else line
+
+    rows = rr.read(busy.gzipped()).map(exiting, fallback=lambda *_: None)
+    with rr.session(inline=True), pytest.raises(rr.TaskFailed, match="line 6"):
+        rows.take(ROWS)
+    calls = Counter(line for line, _ in busy.calls)
+    assert (calls["4"], calls["5"]) == (1, 3)
 
 
 @pytest.mark.parametrize("place", [0, 1])

@@ -8,6 +8,8 @@ import ringreduce as rr
 
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.planned import PlannedJob, PlannedStep
+from mapreduce.tasks.calls.stage_files import StageFiles
+from mapreduce.tasks.state.task_watch import TaskWatch
 from mapreduce.tasks.state.watched_functions import Rule, functions_of, stages_of_job
 
 DECLARED, HARMLESS, OF_TASK, ORDERED = Rule
@@ -113,3 +115,10 @@ def test_a_task_also_runs_the_functions_of_its_follower_and_its_sides():
     job = PlannedJob(steps={"main": PlannedStep(reducer=adds, then=other, sides={"left": other})})
     assert [one.function for one in functions_of(job, "main", "reduce")] == [adds, pairs]
     assert [one.function for one in functions_of(job, "main", "map")] == [pairs]
+
+
+def test_a_function_without_data_gets_its_rows_directly():
+    watch = TaskWatch(PlannedJob(steps={"main": PlannedStep(mapper=pairs)}), "main", "map")
+    rows = iter("abc")
+    with watch.task(StageFiles(""), 1, bool):
+        assert watch.passing(rows) is rows

@@ -6,15 +6,19 @@ import os
 import shutil
 import socket
 import subprocess
+from functools import partial
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from mapreduce.errors import BadValue, UsageError
 from mapreduce.extensions.each_and_launch.mentions import mentions_of, version_of
 from mapreduce.extensions.each_and_launch.receiving import Receiver
 from mapreduce.extensions.each_and_launch.templates import completed, own_path, script_of, variables_for
+from mapreduce.interfaces.sessions import session as sessions
 from p2p.client.local_peers import LocalPeers
+from p2p.extensions.each_and_launch.cli.each import each
 from tests.p2p.conftest import Run
 
 ODD = "a  $(echo b) `echo c` 'd' \"e\" *\n{} \\.tar.gz"
@@ -145,6 +149,14 @@ def test_a_command_fails_without_a_file_that_it_names_beside_its_input(ringreduc
     assert "names in/b, but has not seen it; add --side-file in" in done.stderr
     done = ringreduce(*command, "--side-file", "in")
     assert (done.returncode, done.stdout) == (0, "a\nb\n")
+
+
+def test_the_file_beside_an_input_is_named_with_the_option_that_sends_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(sessions, "session", partial(sessions.session, inline=True))
+    done = CliRunner().invoke(each, ["cat {} {//}/b | cat", "in/a", "--local"])
+    assert "names in/b, but has not seen it; add --side-file in" in done.output
 
 
 @pytest.mark.slow

@@ -163,6 +163,11 @@ def test_a_session_that_skips_bad_rows_skips_a_late_one_and_keeps_the_numbers() 
         assert column(*["1"] * 25_000, "total").aggregate({"n": ("sum", "n")}).collect() == [{"n": 25_000}]
 
 
+def test_two_spellings_of_a_number_tie_in_top() -> None:
+    rows = column("09", "9", "009", "100").map(dict)
+    assert [row["n"] for row in rows.top(4, "n")] == ["100", "09", "9", "009"]
+
+
 def test_top_by_value_keeps_the_types_of_a_table() -> None:
     pytest.importorskip("pyarrow")
     Path("a.csv").write_text("n,tip\n09,2.5\n100,\n")

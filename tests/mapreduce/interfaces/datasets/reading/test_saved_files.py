@@ -151,6 +151,10 @@ def test_the_advice_on_totals_costs_no_other_file_its_last_row():
         rr.read_csv("in")
 
 
+def test_a_row_of_totals_that_a_job_has_written_is_data():
+    assert rr.read_csv(saved("name,n\nAda,1\nBo,2\nTotal,3\n", "out/part-00000")).count() == 3
+
+
 def test_a_plain_reader_loses_no_first_row_either():
     with pytest.raises(rr.InputError, match=r"line 1: this line is like a row of data"):
         rr.read(saved("1,Ada\n2,Bo\n"), rr.Csv()).count()

@@ -91,6 +91,10 @@ def test_a_declared_number_and_another_spelling_of_its_name_get_the_separators_t
     assert read(text, types={"unit_price": Decimal}).sum("unit_price") == Decimal("1009.75")
 
 
+def test_a_code_that_only_resembles_a_number_stays_text_beside_decimal_commas() -> None:
+    assert values(read("n;m\n12 E4;9,5\n1,5;9,5\n")) == ["12 E4", "1,5"]
+
+
 def test_ip_addresses_stay_text_beside_decimal_commas() -> None:
     assert values(read("n;m\n192.168.100.200;9,5\n")) == ["192.168.100.200"]
 

@@ -87,6 +87,14 @@ def test_an_unchanged_file_costs_one_stat_and_the_search_for_a_key(monkeypatch: 
     assert sum(look.endswith("data/77") for look in looks) == 2
 
 
+def test_the_files_of_a_named_folder_are_not_searched_for_keys() -> None:
+    make_files(2)
+    Path("a.csv").write_text("n")
+    with mock.patch(f"{Manifest.__module__}.holds_private_key", return_value=False) as search:
+        assert {"a.csv", "data/0"} <= set(first_round(["data", "*.csv"]))
+    assert [Path(call.args[0]).name for call in search.call_args_list] == ["a.csv"]
+
+
 def test_an_edit_between_runs_is_sent_although_size_and_time_stay(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(stamps, "WRITTEN_BACK_S", 0)
     make_files(1)
