@@ -231,6 +231,18 @@ def test_in_an_outage_few_rows_fail_and_the_last_try_gets_a_new_attempt(service)
     assert set(service.repeated()) == {20, 21, 22, 23}
 
 
+def test_a_stored_call_behind_a_failed_one_keeps_its_counters_in_the_next_attempt(service):
+    def call(number, _):
+        if (number == 20 or number > 21) and service.windows == 1:
+            service.wait_until(lambda: {*range(20), 21} <= set(service.ended))
+            raise ConnectionError
+        rr.task.counters["paid"] += 1
+        return number
+
+    with service.threaded(call, cache="c").job().run(inline=True) as result:
+        assert (result.counters["paid"], service.windows) == (ROWS, 2)
+
+
 @pytest.mark.parametrize(("cache", "limit_s"), [(None, None), (None, 60), ("numbers", 60)])
 def test_the_user_hears_once_that_finished_calls_run_again_and_how_to_avoid_it(
     service, tmp_path, capsys, cache, limit_s
