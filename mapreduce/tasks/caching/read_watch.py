@@ -92,6 +92,7 @@ _OF_MACHINE = re.compile(r"(?i)proxy|^ssl|_ca_bundle$|_threads$|^tz$")
 _IN_HIDDEN_FOLDER = re.compile(r"(^|/)\.(?!\./)[^/]+/")
 _CODE = (".py", ".pyc", ".so")
 _SQLITE_MODULES = ("sqlite3", "sqlite3.dbapi2", "_sqlite3")
+_LENDERS = ("sqlalchemy.", "django.")  # they give a connection to one thread at a time
 _READING = (
     *(sqlite3.SQLITE_SELECT, sqlite3.SQLITE_READ, sqlite3.SQLITE_FUNCTION),
     *(sqlite3.SQLITE_RECURSIVE, sqlite3.SQLITE_TRANSACTION),
@@ -291,13 +292,15 @@ class ReadWatch:
                 file.stamps = file.stamps_now()
 
     def _on_connected(self, connection: sqlite3.Connection, database: object, checks_thread: bool) -> None:
+        if not (path := _file_of(database)):
+            return
         with suppress(OSError):
-            path = os.path.abspath(_file_of(database))
+            path = os.path.abspath(path)
             if any(file.path == path for file in list(self._watched.values())):
                 self._opened.add(path)
             # A callback waits for the GIL while it holds the connection's mutex, and another thread does the
-            # reverse. Libraries lend a connection to one thread at a time, but the user's code may not.
-            if checks_thread or not _is_called_by_user(sys._getframe()):
+            # reverse.
+            if checks_thread or _is_called_by_lender(sys._getframe()):
                 connection.set_authorizer(partial(_note_statement, path))
             else:
                 _written_databases.add(path)
@@ -555,11 +558,11 @@ def _is_in_getter(frame: FrameType | None) -> bool:
     return False
 
 
-def _is_called_by_user(frame: FrameType | None) -> bool:
-    """Whether the user's own code has called a wrapped function, rather than a library."""
+def _is_called_by_lender(frame: FrameType | None) -> bool:
+    """Whether one of the `_LENDERS` has called a wrapped function."""
     while frame is not None and owner_of(frame.f_code.co_filename) == frame_owners.TRANSPARENT:
         frame = frame.f_back
-    return frame is not None and owner_of(frame.f_code.co_filename) == frame_owners.USER
+    return frame is not None and frame.f_globals.get("__name__", "").startswith(_LENDERS)
 
 
 def _is_building(frame: FrameType | None) -> bool:

@@ -539,7 +539,18 @@ def test_a_database_that_changes_during_a_run_stays_compared_unless_the_calls_ha
     assert cached(price, ["first"]).rows == [1 if is_own else 3]
 
 
-def test_a_connection_that_threads_may_share_gets_no_callback_since_that_would_deadlock_them():
+@pytest.mark.parametrize(
+    ("module", "database", "expected"),
+    [
+        ("script", "shop.db", [True, False]),
+        ("requests_cache.backends", "shop.db", [True, False]),
+        ("sqlalchemy.engine", "shop.db", [True, True]),
+        ("sqlalchemy.engine", ":memory:", [False, False]),
+    ],
+)
+def test_a_connection_that_threads_may_share_gets_no_callback_since_that_would_deadlock_them(
+    module, database, expected
+):
     def has_callback(is_shared):
         class Connection(sqlite3.Connection):
             authorizer = None
@@ -547,7 +558,10 @@ def test_a_connection_that_threads_may_share_gets_no_callback_since_that_would_d
             def set_authorizer(self, authorizer):
                 self.authorizer = authorizer
 
-        with closing(sqlite3.connect("shop.db", factory=Connection, check_same_thread=not is_shared)) as one:
+        file = __file__ if module == "script" else pytest.__file__
+        code = compile("lambda *given, **named: sqlite3.connect(*given, **named)", file, "eval")
+        connect = eval(code, {"__name__": module, "sqlite3": sqlite3})
+        with closing(connect(database, factory=Connection, check_same_thread=not is_shared)) as one:
             return one.authorizer is not None
 
-    assert cached(has_callback, [False, True]).rows == [True, False]
+    assert cached(has_callback, [False, True]).rows == expected
