@@ -9,7 +9,7 @@ Shell: looks at the user's functions, and runs jobs.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Mapping, Sequence, Set, ValuesView
+from collections.abc import Callable, Mapping, Sequence, Set, Sized, ValuesView
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import count
@@ -126,7 +126,8 @@ def _why_not(inputs: Sequence[str], options: Mapping[str, Any]) -> str:
 
 def _can_be_read_again(given: object) -> bool:
     """Any other iterable may wrap an iterator, as a progress bar does."""
-    return given is None or isinstance(given, Sequence | Set | ValuesView) or hasattr(given, "__array__")
+    is_indexed = isinstance(given, Sized) and hasattr(given, "__getitem__") and not hasattr(given, "__next__")
+    return given is None or is_indexed or isinstance(given, Set | ValuesView)
 
 
 def _is_of_dataset(job: PlannedJob) -> bool:

@@ -282,6 +282,24 @@ def test_a_job_does_not_run_again_on_records_that_may_be_used_up():
         job.run(records=ProgressBar(iter(LINES)), workers=1)
 
 
+class Table:
+    def __len__(self):
+        return len(LINES)
+
+    def __getitem__(self, at):
+        return LINES[at]
+
+    def __iter__(self):
+        return iter(LINES)
+
+
+@pytest.mark.slow
+def test_a_job_runs_again_on_records_that_can_be_indexed():
+    is_new = first_sight()
+    with rr.Job(lambda line: [(line, 1)] if is_new(line) else []).run(records=Table(), workers=1) as result:
+        assert list(result) == [(line, 1) for line in DISTINCT]
+
+
 @pytest.mark.slow
 def test_a_mapper_with_state_gets_given_records_as_pairs():
     is_new = first_sight()
