@@ -32,6 +32,7 @@ __all__ = [
     "REPLACED",
     "SAFE_PREFIX",
     "SCRIPT_FAILED",
+    "UNPUBLISHED_PREFIX",
     "RunSummary",
     "count_lines",
     "run_summary",
@@ -45,6 +46,7 @@ SCRIPT_FAILED = "SCRIPT_FAILED"
 COMMANDS_FAILED = "COMMANDS_FAILED"
 REPLACED = "REPLACED"  # its client has run it again in another way
 FAILURES = ("FAILED", SCRIPT_FAILED, COMMANDS_FAILED)
+_UNPUBLISHED = "UNPUBLISHED"
 _QUORUM_LOST = "QUORUM_LOST"
 _SHOWN_CONDITIONS = ("QUEUED", _QUORUM_LOST)
 
@@ -56,8 +58,11 @@ EQUAL_PREFIX = "ringreduce: equal rows served by "
 SAFE_PREFIX = "ringreduce: results safe in "
 COMMANDS_DONE = "ringreduce: commands done"
 FAILED_COMMANDS = "ringreduce: commands failed"
+# The arguments of `ringreduce result` follow. It is 1 while the peers leave that output to a client.
+UNPUBLISHED_PREFIX = "ringreduce: awaits result "
 _WITHOUT_RESULT = (FAILED_COMMANDS, FAILED_CALLS_COUNTER, FALLEN_PREFIX)
-_TALLIED = (*_WITHOUT_RESULT, COMMANDS_DONE, REUSED_PREFIX, COMPUTED_PREFIX, EQUAL_PREFIX, SAFE_PREFIX)
+_OF_CACHES = (REUSED_PREFIX, COMPUTED_PREFIX, EQUAL_PREFIX, SAFE_PREFIX)
+_TALLIED = (*_WITHOUT_RESULT, COMMANDS_DONE, *_OF_CACHES, UNPUBLISHED_PREFIX)
 
 
 class RunSummary(NamedTuple):
@@ -92,8 +97,14 @@ def run_summary(job: JobSummary) -> RunSummary:
         error = job.script_error or error
     if state == _QUORUM_LOST:
         error = job.waiting_for
+    awaited = [name for name, count in job.tallies.items() if count and name.startswith(UNPUBLISHED_PREFIX)]
+    if awaited and state == "COMMITTED":
+        state = _UNPUBLISHED
+        command = f"ringreduce result {awaited[0].removeprefix(UNPUBLISHED_PREFIX)}"
+        error = f"its tasks missed something that you may have; run '{command}' where you submitted it"
     gaps = (count for name, count in job.tallies.items() if name.startswith((*_WITHOUT_RESULT, _SKIPPED)))
-    return RunSummary(state, error, count_lines(job.tallies), any(gaps), state in (*FAILURES, _QUORUM_LOST))
+    needs_attention = state in (*FAILURES, _QUORUM_LOST, _UNPUBLISHED)
+    return RunSummary(state, error, count_lines(job.tallies), any(gaps), needs_attention)
 
 
 def shown_state(state: str, *, has_failed_script: bool, condition: str = "") -> str:
@@ -114,7 +125,7 @@ def count_lines(tallies: Mapping[str, int]) -> tuple[str, ...]:
         lines.append(f"{tallies[COMMANDS_DONE]:,} done and {tallies.get(FAILED_COMMANDS, 0):,} failed")
     reused, computed, equal, safe = (
         Counter({name.removeprefix(prefix): tallies[name] for name in tallies if name.startswith(prefix)})
-        for prefix in (REUSED_PREFIX, COMPUTED_PREFIX, EQUAL_PREFIX, SAFE_PREFIX)
+        for prefix in _OF_CACHES
     )
     for name in sorted(reused + computed + equal):
         line = f"cache {name!r}: reused {_counted(reused[name], 'row')}, computed {computed[name]:,}"

@@ -315,7 +315,7 @@ class JobSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def shown_state(self) -> str:
-        """Its `state`, or "SCRIPT_FAILED", "COMMANDS_FAILED", "REPLACED", "QUEUED" or "QUORUM_LOST"."""
+        """Its `state`, or one that says more, such as "SCRIPT_FAILED", "UNPUBLISHED" or "QUEUED"."""
         return run_summary(self).state
 
 

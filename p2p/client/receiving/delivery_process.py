@@ -14,14 +14,13 @@ from mapreduce.errors import BadValue, EnvironmentFailed, UsageError
 from mapreduce.records.inputs.names import one_line
 from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, stage
 from mapreduce.records.outputs.styles import style_of
-from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import outlets
 from mapreduce.system.work_directory import WorkDirectory
-from mapreduce.tasks.noticing.possible_lacks import possible_lacks
 from p2p.client.job_client import JobClient
-from p2p.client.jobs import ID_CHARS, JobHandle
+from p2p.client.jobs import JobHandle
 from p2p.client.receiving.direct_outputs import staged_name, storage_of, write_result
 from p2p.client.receiving.ring_storage import RingStorage
+from p2p.client.receiving.withheld_outputs import refuse_lacks
 from p2p.client.results import SwarmResult
 from p2p.client.storing.many_files import SMALL_BYTES
 from p2p.client.storing.part_origins import Nearby
@@ -68,7 +67,7 @@ def deliver(packed: bytes, limit: threading.Timer) -> DeliveryIs:
             else:
                 result = handle.result()
                 if request.is_detached:  # otherwise its client has judged the notices
-                    _refuse_lacks(handle, request)
+                    refuse_lacks(handle, request)
                 style = style_of(request.style) if request.style else None
                 write_result(
                     result,
@@ -87,15 +86,6 @@ def deliver(packed: bytes, limit: threading.Timer) -> DeliveryIs:
         outlets.remove(warnings.append)
     lines = [line[:MAX_ERROR_CHARS] for line in warnings[:MAX_WARNINGS]]
     return DeliveryIs(number=0, is_over=True, parts=parts, warnings="\n".join(lines))
-
-
-def _refuse_lacks(handle: JobHandle, request: Deliver) -> None:
-    if lacks := possible_lacks(handle.status().notices, request.known_names):
-        overwrite = " --overwrite" if request.overwrite else ""
-        raise UsageError(
-            f"its tasks did not find {some_of(lacks)}; where you submitted it, run "
-            f"'ringreduce result {request.job[:ID_CHARS]} -o {request.output}{overwrite}'"
-        )
 
 
 def _stage(handle: JobHandle, request: Deliver, limit: threading.Timer) -> tuple[DeliveredPart, ...]:

@@ -180,6 +180,10 @@ def write_result(
     if promised is None and not target.style.table_mode:
         _check_folders(client, output)
     _write_to_ring(result, target, promised, table_digest, is_peer=is_peer)
+    if result._view.notices and not is_peer:
+        from p2p.client.receiving.withheld_outputs import mark_withheld
+
+        mark_withheld(result._handle, output, is_withheld=False)
     if target.style.table_mode == UPDATING and not is_peer:
         from p2p.client.files import FileClient
         from p2p.client.receiving.ring_tables import remove_stamps, stamp_of

@@ -72,6 +72,23 @@ def test_a_peer_publishes_nothing_if_tasks_have_lacked_what_the_submitter_has(
     assert not ring.ls("lacking/")
 
 
+def test_an_output_that_peers_withhold_is_shown_until_a_client_writes_it(ringreduce: Run, peer: str) -> None:
+    Path("data").mkdir()
+    Path("job.py").write_text("import os\ndef mapper(line):\n    yield line, os.path.exists('data/none')")
+    done = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:held", "--peer", peer)
+    job = done.stdout[:12]
+
+    def listed() -> str:
+        return next(line for line in ringreduce("jobs", "--peer", peer).stdout.splitlines() if job in line)
+
+    line = next(line for line in (listed() for _ in range(60)) if "UNPUBLISHED" in line)
+    assert f"ringreduce result {job} -o ring:held" in line
+    assert "state    UNPUBLISHED" in ringreduce("status", job, "--peer", peer).stdout
+    assert ringreduce("result", job, "-o", "ring:held", "--peer", peer).returncode == 0
+    assert "held/_SUCCESS" in ringreduce("ls", "--peer", peer).stdout
+    assert "COMMITTED" in listed()
+
+
 def test_a_dataset_gives_no_rows_and_a_pool_loses_no_file_silently(peer: str, keys_directory: Path) -> None:
     ring = rr.Swarm(peer, keys=keys_directory)
     with rr.session(ring), pytest.raises(rr.ShareFailed, match="--env MODEL"):
