@@ -193,6 +193,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         self.reuse_reasons: list[str] = []
         self._never_reused: set[int] = set()  # stages
         self.at_end: Callable[[q.JobView], None] | None = None
+        self.is_repeat = False  # an earlier submission, perhaps from another shell, has begun the job
         self.compares_machines = True  # False on a peer that publishes the result
         # Is called with the time, several times a second, while `events` follows the running job.
         self.on_tick: Callable[[float], None] | None = None
@@ -239,7 +240,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
             NoPeerReached: no peer has ever answered. If one has, the handle waits for the connection to
                 return.
             ShareFailed: a task has lacked a variable, file or program of this machine. If this handle has
-                submitted the job, the job is cancelled.
+                begun the job, the job is cancelled.
         """
         deadline = None if timeout_s is None else time.monotonic() + timeout_s
         differ = _ViewDiffer()
@@ -282,7 +283,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
                 warn(str(refusal))
             else:
                 self._refusal = refusal
-                if not is_guest:
+                if not is_guest and not self.is_repeat:
                     self._give_up()
                 raise
         self._accepted_notices = view.notices

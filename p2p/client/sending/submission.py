@@ -165,6 +165,7 @@ def submit_job(
         left_out=job_inputs.remarks.report(),
         promised=job_inputs.output,
     )
+    handle.is_repeat = client.has_found
     _prepare_for_end(handle, job, job_inputs, draft, options, tell)
     for warning in without_repeats(handle.warnings, accepted.absence, client.contact.members):
         tell(f"warning: {warning}")

@@ -144,12 +144,14 @@ class SubmitClient(JobClient):
     Attributes:
         submitting: The job with this id may have begun, but the answer has not come yet. Otherwise it is "".
         submitted: It is the id of the last job that has begun, or "" if none has.
+        has_found: That job existed before, under its chosen id.
         on_view: It sees each state of a followed job first, and returns the state to show. It may end the
             wait with an exception.
     """
 
     submitting = ""
     submitted = ""
+    has_found = False
     on_view: Callable[[SubmitClient, q.JobView], q.JobView] | None = None
     _early_until = inf
 
@@ -261,6 +263,7 @@ class SubmitClient(JobClient):
         absence = answer.absence
         unwritable = answer.unwritable
         warned_of = answer.warned_of
+        self.has_found = bool(question.job) and not answer.reason
         if answer.reason == SubmitReason.GROUP:
             # Fixed from now on: with another group, another peer would begin the job a second time.
             request.question = replace(request.question, group=answer.group)
@@ -269,7 +272,7 @@ class SubmitClient(JobClient):
             answer = self._decision(request)
             warnings += [line for line in answer.warnings if line not in warnings]
             warned_of += answer.warned_of
-        elif question.job and not answer.reason:
+        elif self.has_found:
             tell(f"job {job} already exists with the same code and input: it is not run again")
         for peer in answer.peers:
             self._learn(peer)

@@ -116,3 +116,20 @@ def test_the_advice_after_one_lack_covers_what_the_code_would_lack_next(
     with rr.session(rr.Swarm(peer, keys=keys_directory)), pytest.raises(rr.TaskFailed) as raised:
         rr.items(["stop.txt"]).map(function).collect()
     assert "add share=['stop.txt'], env=['MODEL'] to your session" in "".join(raised.value.__notes__)
+
+
+def test_a_repeated_job_id_from_another_shell_does_not_cancel_the_job(
+    peer: str, keys_directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ring = rr.Swarm(peer, keys=keys_directory)
+    job = rr.Job(mapper=eval("lambda _: [(os.getenv('MODEL'), 1)]", {"os": os}))
+    monkeypatch.delenv("MODEL")
+    with ring.submit(job, "in.txt", output="ring:repeated", job_id="ab" * 16) as first:
+        monkeypatch.setenv("MODEL", "large")
+        with ring.submit(job, "in.txt", output="ring:repeated", job_id="ab" * 16) as again:
+            monkeypatch.setattr(again, "cancel", lambda: pytest.fail("the job is the first submitter's"))
+            with pytest.raises(rr.ShareFailed, match="MODEL"):
+                again.wait()
+        monkeypatch.delenv("MODEL")
+        first.wait()
+    assert ring.ls("repeated/")
