@@ -68,7 +68,7 @@ _SPELLINGS = (
 _BEGINNINGS = (*"0123456789", *_WEEKDAYS.split("|"), *(name[:3] for name in _MONTHS))
 _YEAR_FIRST = re.compile(r"\d{4}([-/.])\d\d(\1\d\d([T _]\d\d:.*)?)?|\d\d:\d\d.*", re.ASCII)
 # 09:00-17:00 and 3:16-18 are ranges. Behind a date and a space, the end may also be an offset.
-_SLOT = re.compile(r"(?<!\S)\d\d?:\d\d-\d\d\b")
+_SLOT = re.compile(r"(?<!\S)\d\d?:\d\d(\s?[ap]\.?m\.?)?-\d\d\b", re.IGNORECASE)
 _HALF_OF_DAY = re.compile(r"[ap]\.?m", re.IGNORECASE)
 
 

@@ -110,6 +110,7 @@ def test_codes_and_versions_are_no_dates(fields: tuple[str, ...]) -> None:
 def test_the_end_of_a_time_slot_is_not_taken_for_an_offset() -> None:
     slots = ("08:00-17:00", "09:00-10:00")
     assert order(*slots) is None
+    assert order("09:00 AM-05:00 PM", "10:00 AM-11:00 AM") is None
     assert order("3:16-18", "5:10-23") is None
     assert isinstance(order(*(f"2026-01-05 {slot}" for slot in slots)), Refused)
     for zoned in ("2026-01-05T{}:00-0{}:00", "2026-01-05 {}:00:00-0{}:00", "{}:00:00-0{}:00"):
