@@ -25,6 +25,7 @@ __all__ = ["known_names", "possible_lacks"]
 
 MAX_ENTRIES = 1_000  # a fuller directory counts as having every name
 _NO_DATA = (".git", ".hg", "__pycache__")
+_NO_NAMES = "0"  # the `listing_mark` of a glob that has found nothing
 
 
 def known_names() -> bytes:
@@ -45,16 +46,23 @@ def possible_lacks(lines: Iterable[str], known: bytes) -> list[str]:
 
 
 def _may_be_lack(notice: Notice, known: bytes) -> bool:
+    found = notice.mark.partition("@")[0]
     match notice.kind:
         case kinds.VARIABLE | kinds.DEFAULT:
             return not notice.mark and _digest(f"${notice.subject}") in known
         case kinds.READ | kinds.NAMED | kinds.GIVEN | kinds.MAYBE_KEY:
-            path = PurePosixPath(os.path.normpath(notice.subject))
-            is_found = bool(notice.mark.partition("@")[0])
-            return not is_found and any(_digest(str(one)) in known for one in (path, *path.parents))
+            return not found and _may_have(notice.subject, known)
+        case kinds.GLOBBED:
+            is_current = os.path.normpath(notice.subject) == os.curdir
+            return found == _NO_NAMES and (is_current or _may_have(notice.subject, known))
         case kinds.PROGRAM:
             return notice.mark != kinds.SOUGHT
     return notice.kind == kinds.LEFT_BEHIND
+
+
+def _may_have(subject: str, known: bytes) -> bool:
+    path = PurePosixPath(os.path.normpath(subject))
+    return any(_digest(str(one)) in known for one in (path, *path.parents))
 
 
 def _digest(name: str) -> bytes:

@@ -8,6 +8,7 @@ import pytest
 
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing import possible_lacks as module
+from mapreduce.tasks.noticing.listings import ALL, listing_mark
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.possible_lacks import known_names, possible_lacks
 
@@ -23,9 +24,11 @@ def test_only_a_miss_of_what_the_submitter_may_have_is_a_possible_lack(
     paths = ("./data/stop.txt", f"{Path.cwd()}/data", "../input")
     lacks = [Notice(kinds.VARIABLE, "MODEL"), Notice(kinds.PROGRAM, "sort")]
     lacks += [Notice(kinds.READ, path, "@1") for path in paths]
+    lacks += [Notice(kinds.GLOBBED, ".", f"{listing_mark('data', ALL)}@a")]
     others = [Notice(kinds.VARIABLE, "SET_NOWHERE"), Notice(kinds.VARIABLE, "MODEL", "1f")]
     others += [Notice(kinds.READ, "data", "2:3@1"), Notice(kinds.PROGRAM, "pigz", kinds.SOUGHT)]
     others += [Notice(kinds.READ, path, "@1") for path in ("options.ini", "/opt/a", "scratch/a", ".git")]
+    others += [Notice(kinds.GLOBBED, ".", f"{listing_mark('.', ALL)}@a")]
     lines = [notice.line() for notice in (*lacks, *others)]
     assert possible_lacks(lines, known_names()) == [notice.subject for notice in lacks]
     monkeypatch.setattr(module, "MAX_ENTRIES", 2)
