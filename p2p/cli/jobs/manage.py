@@ -56,9 +56,8 @@ def jobs(format: str, **where_to: Any) -> None:
     if format == "json":
         print_json([_row(row, summary_for(row, known)) for row in answer.jobs])
     else:
-        is_unique = len({row.job[:ID_CHARS] for row in answer.jobs}) == len(
-            answer.jobs
-        )  # ids may be numbered
+        # Users may number their ids.
+        is_unique = len({row.job[:ID_CHARS] for row in answer.jobs}) == len(answer.jobs)
         shown = []
         for run, rows in listed_runs(answer.jobs, known):
             is_session = run.job_id != rows[0].job
