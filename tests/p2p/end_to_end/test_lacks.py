@@ -72,6 +72,23 @@ def test_a_peer_publishes_nothing_if_tasks_have_lacked_what_the_submitter_has(
     assert not ring.ls("lacking/")
 
 
+def test_an_output_that_peers_withhold_is_shown_until_a_client_writes_it(ringreduce: Run, peer: str) -> None:
+    Path("data").mkdir()
+    Path("job.py").write_text("import os\ndef mapper(line):\n    yield line, os.path.exists('data/none')")
+    done = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:held", "--peer", peer)
+    job = done.stdout[:12]
+
+    def listed() -> str:
+        return next(line for line in ringreduce("jobs", "--peer", peer).stdout.splitlines() if job in line)
+
+    line = next(line for line in (listed() for _ in range(60)) if "UNPUBLISHED" in line)
+    assert f"ringreduce result {job} -o ring:held" in line
+    assert "state    UNPUBLISHED" in ringreduce("status", job, "--peer", peer).stdout
+    assert ringreduce("result", job, "-o", "ring:held", "--peer", peer).returncode == 0
+    assert "held/_SUCCESS" in ringreduce("ls", "--peer", peer).stdout
+    assert "COMMITTED" in listed()
+
+
 def test_a_dataset_gives_no_rows_and_a_pool_loses_no_file_silently(peer: str, keys_directory: Path) -> None:
     ring = rr.Swarm(peer, keys=keys_directory)
     with rr.session(ring), pytest.raises(rr.ShareFailed, match="--env MODEL"):
@@ -99,3 +116,20 @@ def test_the_advice_after_one_lack_covers_what_the_code_would_lack_next(
     with rr.session(rr.Swarm(peer, keys=keys_directory)), pytest.raises(rr.TaskFailed) as raised:
         rr.items(["stop.txt"]).map(function).collect()
     assert "add share=['stop.txt'], env=['MODEL'] to your session" in "".join(raised.value.__notes__)
+
+
+def test_a_repeated_job_id_from_another_shell_does_not_cancel_the_job(
+    peer: str, keys_directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ring = rr.Swarm(peer, keys=keys_directory)
+    job = rr.Job(mapper=eval("lambda _: [(os.getenv('MODEL'), 1)]", {"os": os}))
+    monkeypatch.delenv("MODEL")
+    with ring.submit(job, "in.txt", output="ring:repeated", job_id="ab" * 16) as first:
+        monkeypatch.setenv("MODEL", "large")
+        with ring.submit(job, "in.txt", output="ring:repeated", job_id="ab" * 16) as again:
+            monkeypatch.setattr(again, "cancel", lambda: pytest.fail("the job is the first submitter's"))
+            with pytest.raises(rr.ShareFailed, match="MODEL"):
+                again.wait()
+        monkeypatch.delenv("MODEL")
+        first.wait()
+    assert ring.ls("repeated/")
