@@ -205,7 +205,7 @@ def holds_functools_cache(slots: int) -> Answers:
     return spread_answers(rows.collect(), [PRICES[number // 2] for number in NUMBERS], slots)
 
 
-@program()
+@program(spare_calls=1)  # those before its memo shows as state
 def holds_in_reducer(slots: int) -> Answers:
     """A reducer of four partitions compiles each of three patterns when it first needs it."""
 
