@@ -430,6 +430,8 @@ class ReadWatch:
         rows = self._running_rows()
         if not rows and not self._watched:
             return
+        if hooks.asker()[0] == hooks.ENGINE:  # it writes its own files while other threads call
+            return
         name = self.paths.name_of(path)
         is_shared = bool(rows) and self._is_older_file(path) and not _naming(rows, path)
         self.note_write(name, is_noted_elsewhere=is_shared and not os.path.basename(path).startswith("."))

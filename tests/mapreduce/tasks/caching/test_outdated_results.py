@@ -16,6 +16,7 @@ from mapreduce.engines.kept import run_times
 from mapreduce.tasks.caching import cached_calls, call_files, outdated_results, read_watch
 from mapreduce.tasks.caching.client_paths import ClientPaths
 from mapreduce.tasks.caching.local_caches import LocalCaches
+from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.noticing import differences, notices
 from tests.mapreduce.interfaces.datasets.test_cached_edits import Run
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, paid
@@ -289,3 +290,18 @@ def test_an_output_that_has_stayed_outside_the_project_is_written_again_once_it_
     text.unlink()
     cached(describe, [str(photo)])
     assert text.read_text() == "a cat"
+
+
+def test_a_file_that_the_engine_writes_while_a_row_is_in_flight_is_not_that_rows(tmp_path, monkeypatch):
+    files = StageFiles(str(tmp_path / "stage"))
+
+    def call(row):
+        files.is_first_with("slow")  # as another thread does meanwhile
+        return paid(row)
+
+    monkeypatch.setenv("TMPDIR", os.getcwd())
+    with monkeypatch.context() as patch:
+        patch.setattr(ClientPaths, "is_users", lambda _, name: not name.endswith(".slow"))
+        cached(call, [1])
+    (tmp_path / "stage.slow").unlink()
+    assert not cached(call, [1]).calls
