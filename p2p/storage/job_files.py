@@ -229,6 +229,12 @@ class JobFiles:
             self._dropped.add(session)
             self._work_folders.release(session)
 
+    def attempts_directory(self, job: str) -> str:
+        """Return the parent of each `work_directory`, made if need be, or raise `OSError`."""
+        path = os.path.join(self._directory, job, "attempts")
+        os.makedirs(path, exist_ok=True)
+        return path
+
     def work_directory(self, job: str, stage: int) -> str:
         """Return the directory for a stage's outputs, made if need be. Tasks do not run in it.
 

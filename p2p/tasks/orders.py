@@ -115,8 +115,8 @@ class TaskOrders:
 
     def check_order(self, job: str, plan: JobPlan, inputs: tuple[tuple[str, int], ...]) -> CheckOrder:
         """Make the order that vets a job; raises `OSError`."""
-        work_dir = self._files.work_directory(job, 0) if inputs else ""
-        return CheckOrder(inputs=inputs, proofs=os.path.dirname(work_dir), staging=self._staging(job, plan))
+        proofs = self._files.attempts_directory(job) if inputs else ""
+        return CheckOrder(inputs=inputs, proofs=proofs, staging=self._staging(job, plan))
 
     def _staging(self, job: str, plan: JobPlan) -> TaskStaging | None:
         last = plan.steps[-1]
@@ -124,7 +124,7 @@ class TaskOrders:
             return None
         staging = Staging.of(plan.task_folder.url, plan.task_folder.token)
         staging = staging._replace(style=plan.out_format)
-        mark = os.path.join(os.path.dirname(self._files.work_directory(job, 0)), "upload-failed")
+        mark = os.path.join(self._files.attempts_directory(job), "upload-failed")
         return TaskStaging(staging, mark, last.keep or not plan.task_folder.is_only_copy)
 
     def vetted(self, job: str) -> None:

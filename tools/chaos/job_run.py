@@ -33,6 +33,7 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+from p2p.jobs.results.leases import LEASE_STAGE
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment, read_header
 from tools.chaos.chaos_peer import ChaosPeer, listing
 from tools.chaos.cluster import Cluster, is_set_aside
@@ -331,7 +332,7 @@ def copies_of(job: str, cluster: Cluster) -> tuple[dict[int, dict[int, set[int]]
                 stage, covers = header.stage, header.covers
             except (OSError, DamagedSegment):
                 continue  # it has just gone; one that is damaged is no copy
-            if stage != SPEC_STAGE:
+            if stage not in (SPEC_STAGE, LEASE_STAGE):
                 held.append((peer, stage, dict(zip(covers.tasks, covers.attempts, strict=True))))
         if left := [path.name for path in listing(peer.data / "jobs" / job / "attempts")]:
             others.append(f"peer {peer.number} has {left} in attempts/")

@@ -34,6 +34,7 @@ from pathlib import Path
 from typing import Final
 
 from mapreduce.system import failpoints
+from p2p.jobs.results.leases import LEASE_STAGE
 from tools.chaos import proc
 from tools.chaos.chaos_peer import PeerState, PeerWouldNotStart, all_below
 from tools.chaos.drills.moments import AFTER_A_LOSS, IN_CHILDREN, OFTEN
@@ -52,6 +53,11 @@ SETTLE_LIMIT_S: Final = 20.0
 FIRE_LIMIT_S: Final = 12.0  # after the end of the job: leaders linger before they let go
 NAP_S: Final = 0.08
 LONG_NAP_S: Final = 0.4
+_KEPT_STAGES: Final = (
+    "-1",
+    "1",
+    str(LEASE_STAGE),
+)  # the spec, the parts, and the mark that they were fetched
 
 
 def hurting(armed: Path) -> tuple[tuple[str, str], ...]:
@@ -322,7 +328,7 @@ class Rounds(NapSwarm):
                 where = f"peer {peer.number}: {path.relative_to(peer.data)}"
                 is_work = path.parent.name == "jobs" and path.name == one.job
                 is_output = path.suffix == ".seg" and path.parent.name == one.job
-                is_kept = path.name.partition(".")[0] in ("-1", "1")  # the spec, and the parts
+                is_kept = path.name.partition(".")[0] in _KEPT_STAGES
                 # One that was down when the job ended keeps what it has until the job's time is over.
                 is_excused = is_kept or peer.number in one.hurt
                 if path.suffix == ".tmp" or is_work or (is_output and not is_excused):
