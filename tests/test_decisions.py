@@ -95,6 +95,7 @@ MAY_READ_WORDS = {
     "mapreduce.interfaces.datasets.columns.comparing": "the names of the columns that it adds",
     "mapreduce.records.columns.layouts": "the names of its own counters",
     "mapreduce.reports.traces.analysis": "the names of the counters that weigh a join's tables",
+    "mapreduce.reports.traces.run_summary": "the names of its own counters",
     "mapreduce.system.excerpts": "its own marks within a task's printed output",
     "mapreduce.extensions.backends.spark_backend": "Spark's words",
     "mapreduce.packing.user_code.load_errors": "Python's words",

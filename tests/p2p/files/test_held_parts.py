@@ -72,6 +72,7 @@ class Scene:
         view: Any = SimpleNamespace(
             job=JOB,
             counters={},
+            notices=(),
             out_format=str(style),
             task_folder=None,
             ended_at_s=0.0,
