@@ -9,7 +9,6 @@ Shell: looks at this machine's files, and prints.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -19,14 +18,20 @@ from mapreduce.system.difference_rule import Difference
 from mapreduce.system.exclusions import how_to_exclude
 from mapreduce.system.machine import current_directory
 from mapreduce.system.next_command import Options, advising, ending_with, is_shared_already
-from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.judge import OF_PATHS, Finding, Rules, Verdict, Weight, verdicts_on
 from mapreduce.tasks.noticing.masked_paths import unmasked
 from mapreduce.tasks.noticing.notices import Notice, parsed
-from mapreduce.tasks.noticing.this_machine import ThisMachine, host_name, is_users_data, relative
+from mapreduce.tasks.noticing.this_machine import (
+    ThisMachine,
+    dotenv_names,
+    dotenv_path,
+    host_name,
+    is_users_data,
+    relative,
+)
 
 __all__ = [
     "advise_on",
@@ -134,11 +139,9 @@ def _missed_dotenv(notices: list[Notice]) -> list[Notice]:
     """Workers need the project's `.env` if they have found none, and then missed one of its variables."""
     if all(notice.kind != kinds.NO_DOTENV for notice in notices):
         return []
-    path = relative(os.path.join(rule.project(), kinds.DOTENV), current_directory() or os.sep)
-    text = bytes_in(path).decode(errors="replace") if os.path.isfile(path) else ""
-    names = set(re.findall(r"(?m)^[ \t]*(?:export +)?(\w+)[ \t]*=", text)) - os.environ.keys()
+    names = dotenv_names()
     missed = [one for one in notices if (one.kind, one.mark) == (kinds.VARIABLE, "") and one.subject in names]
-    return [Notice(kinds.READ, path, "", one.host) for one in missed[:1]]
+    return [Notice(kinds.READ, dotenv_path(), "", one.host) for one in missed[:1]]
 
 
 def _is_lack(verdict: Verdict) -> bool:

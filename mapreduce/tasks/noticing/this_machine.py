@@ -9,6 +9,7 @@ Shell: looks at this machine's variables, files, modules and programs.
 from __future__ import annotations
 
 import os
+import re
 import sys
 import zlib
 from functools import lru_cache
@@ -18,15 +19,18 @@ from mapreduce.system import difference_rule as rule
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.key_files import is_key_file
 from mapreduce.system.machine import current_directory
-from mapreduce.system.optional_files import names_in
+from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.sharing import missed_files
 from mapreduce.tasks.noticing.listings import ALL, listing_mark, selects
+from mapreduce.tasks.noticing.notices import DOTENV
 from mapreduce.tasks.noticing.other_spellings import spelling_on_disk
 
 __all__ = [
     "ThisMachine",
     "content_mark",
     "directory_mark",
+    "dotenv_names",
+    "dotenv_path",
     "file_mark",
     "from_home",
     "host_name",
@@ -42,6 +46,18 @@ _CACHES = {".cache", "__pycache__"}
 def value_mark(value: str | None) -> str:
     """Return what stands for a variable's value; "" if it is not set."""
     return "" if value is None else f"{zlib.crc32(os.fsencode(value)) & 0xFFFF:x}"
+
+
+def dotenv_path() -> str:
+    """Return the path of the project's `.env`, from the current directory."""
+    return relative(os.path.join(rule.project(), DOTENV), current_directory() or os.sep)
+
+
+def dotenv_names() -> set[str]:
+    """Return the variables that loading the project's `.env` would add."""
+    path = dotenv_path()
+    text = bytes_in(path).decode(errors="replace") if os.path.isfile(path) else ""
+    return set(re.findall(r"(?m)^[ \t]*(?:export +)?(\w+)[ \t]*=", text)) - os.environ.keys()
 
 
 def file_mark(path: str) -> str:

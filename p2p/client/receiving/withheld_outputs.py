@@ -41,7 +41,7 @@ def refuse_lacks(handle: JobHandle, request: Deliver) -> None:
         return
     overwrite = " --overwrite" if request.overwrite else ""
     raise UsageError(
-        f"its tasks did not find {some_of(lacks)}; where you submitted it, run "
+        f"its tasks did not use your {some_of(lacks)}; where you submitted it, run "
         f"'ringreduce result {request.job[:ID_CHARS]} -o {request.output}{overwrite}'"
     )
 

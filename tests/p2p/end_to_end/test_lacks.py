@@ -66,7 +66,7 @@ def test_a_peer_publishes_nothing_if_tasks_have_lacked_what_the_submitter_has(
         request = replace(request, promised=handle.promised, known_names=handle.promised.known_names)
         token = Token(handle.client.keys, (peer,))
         state = deliver(msgpack.encode((token.to_text(), request)), Timer(1.0, int))
-        assert ("did not find MODEL" in state.error, state.is_final) == (True, True)
+        assert ("did not use your MODEL" in state.error, state.is_final) == (True, True)
         with pytest.raises(rr.ShareFailed, match="MODEL"):
             handle.wait()
     assert not ring.ls("lacking/")

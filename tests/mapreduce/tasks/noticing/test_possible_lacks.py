@@ -11,6 +11,7 @@ from mapreduce.tasks.noticing import possible_lacks as module
 from mapreduce.tasks.noticing.listings import ALL, listing_mark
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.possible_lacks import known_names, possible_lacks
+from mapreduce.tasks.noticing.this_machine import directory_mark, host_name, value_mark
 
 
 def test_only_a_miss_of_what_the_submitter_may_have_is_a_possible_lack(
@@ -25,11 +26,66 @@ def test_only_a_miss_of_what_the_submitter_may_have_is_a_possible_lack(
     lacks = [Notice(kinds.VARIABLE, "MODEL"), Notice(kinds.PROGRAM, "sort")]
     lacks += [Notice(kinds.READ, path, "@1") for path in paths]
     lacks += [Notice(kinds.GLOBBED, ".", f"{listing_mark('data', ALL)}@a")]
-    others = [Notice(kinds.VARIABLE, "SET_NOWHERE"), Notice(kinds.VARIABLE, "MODEL", "1f")]
-    others += [Notice(kinds.READ, "data", "2:3@1"), Notice(kinds.PROGRAM, "pigz", kinds.SOUGHT)]
+    others = [Notice(kinds.VARIABLE, "SET_NOWHERE"), Notice(kinds.PROGRAM, "pigz", kinds.SOUGHT)]
     others += [Notice(kinds.READ, path, "@1") for path in ("options.ini", "/opt/a", "scratch/a", ".git")]
-    others += [Notice(kinds.GLOBBED, ".", f"{listing_mark('.', ALL)}@a")]
     lines = [notice.line() for notice in (*lacks, *others)]
     assert possible_lacks(lines, known_names()) == [notice.subject for notice in lacks]
     monkeypatch.setattr(module, "MAX_ENTRIES", 2)
     assert {*paths, "options.ini"} <= set(possible_lacks(lines, known_names()))
+
+
+@pytest.fixture
+def doubted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.chdir(tmp_path)
+    Path("data").mkdir()
+    return lambda *notices: possible_lacks([notice.line() for notice in notices], known_names())
+
+
+@pytest.mark.parametrize("kind", [kinds.VARIABLE, kinds.DEFAULT])
+def test_a_variable_with_another_value_is_doubted(kind: str, doubted, monkeypatch) -> None:
+    monkeypatch.setenv("MODEL", "large")
+    assert doubted(Notice(kind, "MODEL", value_mark("small"))) == ["MODEL"]
+    assert not doubted(Notice(kind, "MODEL", value_mark("large")))
+    assert bool(doubted(Notice(kind, "ONLY_ON_THE_PEER", "1f"))) == (kind == kinds.VARIABLE)
+    assert not doubted(Notice(kind, "SOME_NUM_THREADS", "1f"), Notice(kind, "HOME", "1f"))
+
+
+@pytest.mark.parametrize(("name", "value"), [("DB_PASSWORD", "{}"), ("DB", "mysql://me:{}@host")])
+def test_nothing_is_told_of_a_secret(name: str, value: str, monkeypatch) -> None:
+    monkeypatch.setenv(name, value.format("one"))
+    first = known_names()
+    monkeypatch.setenv(name, value.format("two"))
+    assert known_names() == first
+
+
+def test_a_variable_of_a_dotenv_that_tasks_have_sought_is_doubted(doubted) -> None:
+    Path(".env").write_text("export REGION_OF_TEST=eu\n")
+    missed = [Notice(kinds.VARIABLE, name) for name in ("REGION_OF_TEST", "SET_NOWHERE")]
+    assert doubted(*missed, Notice(kinds.NO_DOTENV, kinds.DOTENV)) == ["REGION_OF_TEST"]
+    assert not doubted(*missed)
+
+
+@pytest.mark.parametrize("kind", [kinds.READ, kinds.WROTE])
+def test_a_file_that_a_task_has_used_is_doubted_unless_it_is_the_submitters(kind: str, doubted) -> None:
+    here, absolute = f"2:3@{directory_mark()}", f"{Path.cwd()}/data/a"
+    assert doubted(Notice(kind, "data/a", here, "another")) == ["data/a"]
+    assert doubted(Notice(kind, "data/a", "2:3@1", host_name())) == ["data/a"]
+    assert doubted(Notice(kind, absolute, "2:3@1", "another")) == [absolute]
+    assert not doubted(
+        Notice(kind, "data/a", here, host_name()), Notice(kind, absolute, "2:3@1", host_name())
+    )
+    assert not doubted(Notice(kind, "/opt/a", "2:3@1", "another"))
+
+
+def test_a_glob_that_has_found_some_names_is_doubted(doubted) -> None:
+    globs = [Notice(kinds.GLOBBED, folder, "1f@a", "another") for folder in (".", "data", "elsewhere")]
+    assert doubted(*globs) == [".", "data"]
+
+
+def test_a_file_that_stays_on_a_peer_is_doubted_unless_it_is_excluded(doubted, monkeypatch) -> None:
+    monkeypatch.setenv("RINGREDUCE_EXCLUDE", "*.log,part*.tmp,scratch/")
+    paths = ("new.png", f"{kinds.UNKNOWN_WRITER}other.png", "a.log", "part12.tmp", "scratch/a")
+    assert doubted(*(Notice(kinds.WROTE, path, "2:3@1", "another") for path in paths)) == [
+        "new.png",
+        "other.png",
+    ]
