@@ -10,7 +10,9 @@ from __future__ import annotations
 import contextlib
 import gc
 import os
+import re
 import signal
+import sys
 import tempfile
 from pathlib import Path
 from unittest import mock
@@ -69,6 +71,27 @@ def _tools_are_not_part_of_the_program():
         return [name for name in imported(modules) if not name.startswith("tools.")]
 
     with mock.patch.object(script_code, "_imported_of_users", without_them):
+        yield
+
+
+@pytest.fixture(scope="session")
+def _hidden_test_modules(pytestconfig: pytest.Config):
+    """Take the collected files out of `sys.modules`, except for those that other files import.
+
+    Each job searches the user's modules several times. A thousand of them make a small job twice as slow.
+    """
+    sources = (path.read_text("utf-8") for path in (pytestconfig.rootpath / "tests").rglob("*.py"))
+    statements = (line for source in sources for line in re.findall(r"from tests\b.*", source))
+    imported = {name for line in statements for name in re.findall(r"\btest_\w+", line)}
+    names = (name for name in list(sys.modules) if re.fullmatch(r"tests\.(.*\.)?test_\w+", name))
+    return {name: sys.modules.pop(name) for name in names if name.rpartition(".")[2] not in imported}
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _only_the_running_file_is_part_of_the_program(request: pytest.FixtureRequest, _hidden_test_modules):
+    with pytest.MonkeyPatch.context() as patch:
+        if (name := request.module.__name__) in _hidden_test_modules:
+            patch.setitem(sys.modules, name, request.module)
         yield
 
 
