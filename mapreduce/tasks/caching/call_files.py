@@ -101,6 +101,7 @@ class RowInFlight:
         began_ns: The call has begun at this time.
         files: It has each as it was at its first use, by its absolute path.
         own_shapes: The call has used files of these shapes itself; see `remembered_files`.
+        only_reuses: For each naming of its own files, whether earlier calls have used them all.
     """
 
     def __init__(self, row: Any) -> None:
@@ -108,6 +109,7 @@ class RowInFlight:
         self.began_ns = time.time_ns()
         self.files: dict[str, _Before] = {}
         self.own_shapes: set[frozenset[str]] = set()
+        self.only_reuses: dict[frozenset[str], bool] = {}
 
     def add(self, path: str, name: str, role: str) -> None:
         """Note a file. Its first use decides whether it is an `OUTPUT`."""

@@ -561,10 +561,14 @@ def _is_in_getter(frame: FrameType | None) -> bool:
 
 
 def _is_called_by_lender(frame: FrameType | None) -> bool:
-    """Whether one of the `_LENDERS` has called a wrapped function."""
+    """Whether one of the `_LENDERS` has called a wrapped function, and not for a pool that all share."""
     while frame is not None and owner_of(frame.f_code.co_filename) == frame_owners.TRANSPARENT:
         frame = frame.f_back
-    return frame is not None and frame.f_globals.get("__name__", "").startswith(_LENDERS)
+    callers = []
+    while frame is not None and frame.f_globals.get("__name__", "").startswith(_LENDERS):
+        callers.append(type(frame.f_locals.get("self")).__name__)
+        frame = frame.f_back
+    return bool(callers) and "StaticPool" not in callers
 
 
 def _is_building(frame: FrameType | None) -> bool:

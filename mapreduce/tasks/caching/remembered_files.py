@@ -2,6 +2,7 @@
 
 A row gets an earlier row's file if it has all texts that have named it, such as "en" for "en/system.txt".
 But rows share numbers and folders by chance, so a call that has used such a file itself gets none like it.
+A call that only reads earlier rows' files again, such as "en/user.txt", still gets the others of that naming.
 
 A number may also name a file by chance, as "prompt_1.txt" that is loaded once. That belongs to all later
 rows, until they use others like it.
@@ -44,6 +45,8 @@ class RememberedFiles:
         words = [text for text in naming if not text.isdecimal()]
         if not is_named_by(words, os.path.basename(path)):
             running.own_shapes.add(_shape_of(naming))
+        is_known = whole in self._named.get(naming, ())
+        running.only_reuses[naming] = is_known and running.only_reuses.get(naming, True)
         before = running.files.get(whole)
         if before is None or before.role != USED or not before.stamp:
             return
@@ -61,7 +64,7 @@ class RememberedFiles:
         namings = list(self._named)
         for naming in filter(names_in(running.row).issuperset, namings) if namings else ():
             self._named.move_to_end(naming)
-            if _shape_of(naming) not in running.own_shapes:
+            if _shape_of(naming) not in running.own_shapes or running.only_reuses.get(naming):
                 files |= self._named[naming]
         for path, name in files.items():
             running.add(path, name, USED)

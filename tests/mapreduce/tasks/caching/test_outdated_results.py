@@ -152,6 +152,24 @@ def test_a_file_that_a_function_remembers_counts_for_later_rows_that_name_it_als
     assert (edited.rows, len(edited.calls)) == (["newer", "old"] * 2, 2)
 
 
+def test_a_remembered_file_counts_although_each_call_reads_its_neighbour_again():
+    class Ask:
+        def __init__(self):
+            self.prompts = {}
+
+        def __call__(self, row):
+            folder = Path(paid(row)["lang"])
+            if folder not in self.prompts:
+                self.prompts[folder] = (folder / "system.txt").read_text()
+            return self.prompts[folder], (folder / "user.txt").read_text()
+
+    rows = [{"text": text, "lang": "en"} for text in "abc"]
+    write("en/user.txt", "same")
+    for text in ("old", "newer"):
+        write("en/system.txt", text)
+        assert cached(Ask, rows).rows == [(text, "same")] * 3
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["talks/{id}.txt", "{folder}/of{id}.txt"])
 def test_a_row_with_a_file_of_its_own_does_not_get_those_of_earlier_rows(pattern):

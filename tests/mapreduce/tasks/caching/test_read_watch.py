@@ -565,3 +565,10 @@ def test_a_connection_that_threads_may_share_gets_no_callback_since_that_would_d
             return one.authorizer is not None
 
     assert cached(has_callback, [False, True]).rows == expected
+
+
+def test_a_pool_that_gives_all_threads_one_connection_is_no_lender():
+    names = {"__name__": "sqlalchemy.pool", "sys": sys}
+    exec(compile("def connect(self): return sys._getframe()", pytest.__file__, "exec"), names)
+    pools = (type(name, (), {"connect": names["connect"]})() for name in ("QueuePool", "StaticPool"))
+    assert [read_watch._is_called_by_lender(pool.connect()) for pool in pools] == [True, False]
