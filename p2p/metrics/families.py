@@ -15,7 +15,7 @@ from prometheus_client.metrics_core import Metric
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks
 from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
-from mapreduce.reports.traces.run_summary import FAILURES
+from mapreduce.reports.traces.run_summary import FAILURES, REPLACED
 from mapreduce.system.plain_text import plain_lines
 from membership.features import release_of
 from membership.view import Member, Status
@@ -194,4 +194,6 @@ class Samples:
 
 
 def _counted_as(job: JobRow) -> JobStatus:
+    if job.shown_state == REPLACED:
+        return JobStatus.CANCELLED
     return JobStatus.FAILED if job.shown_state in FAILURES else job.state

@@ -32,6 +32,7 @@ __all__ = [
     "REPLACED",
     "SAFE_PREFIX",
     "SCRIPT_FAILED",
+    "UNPUBLISHED",
     "UNPUBLISHED_PREFIX",
     "RunSummary",
     "count_lines",
@@ -46,7 +47,7 @@ SCRIPT_FAILED = "SCRIPT_FAILED"
 COMMANDS_FAILED = "COMMANDS_FAILED"
 REPLACED = "REPLACED"  # its client has run it again in another way
 FAILURES = ("FAILED", SCRIPT_FAILED, COMMANDS_FAILED)
-_UNPUBLISHED = "UNPUBLISHED"
+UNPUBLISHED = "UNPUBLISHED"
 _QUORUM_LOST = "QUORUM_LOST"
 _SHOWN_CONDITIONS = ("QUEUED", _QUORUM_LOST)
 
@@ -99,11 +100,11 @@ def run_summary(job: JobSummary) -> RunSummary:
         error = job.waiting_for
     awaited = [name for name, count in job.tallies.items() if count and name.startswith(UNPUBLISHED_PREFIX)]
     if awaited and state == "COMMITTED":
-        state = _UNPUBLISHED
+        state = UNPUBLISHED
         command = f"ringreduce result {awaited[0].removeprefix(UNPUBLISHED_PREFIX)}"
-        error = f"its tasks missed something that you may have; run '{command}' where you submitted it"
+        error = f"its tasks may have met other files or variables; run '{command}' where you submitted it"
     gaps = (count for name, count in job.tallies.items() if name.startswith((*_WITHOUT_RESULT, _SKIPPED)))
-    needs_attention = state in (*FAILURES, _QUORUM_LOST, _UNPUBLISHED)
+    needs_attention = state in (*FAILURES, _QUORUM_LOST, UNPUBLISHED)
     return RunSummary(state, error, count_lines(job.tallies), any(gaps), needs_attention)
 
 

@@ -2,7 +2,7 @@
 
 Only the submitter can judge notices. So it sends along its `known_names`: digests of facts about its machine.
 They name its variables, the entries of its current directory, and its exclusions. They say nothing of
-contents or secrets. What these facts cannot clear is left to a client that can ask the `judge`.
+contents or passwords. What these facts cannot clear is left to a client that can ask the `judge`.
 
 Shell: looks at this machine's variables and current directory.
 """
@@ -15,11 +15,13 @@ from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from pathlib import PurePosixPath
 
+from mapreduce.system.difference_rule import REPORTED
 from mapreduce.system.exclusions import Exclusions
 from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.system.masks import MASK
 from mapreduce.system.optional_files import names_in
-from mapreduce.system.secret_names import is_marked
+from mapreduce.system.secret_names import holds_secret, looks_issued
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice, parsed
 from mapreduce.tasks.noticing.this_machine import directory_mark, dotenv_names, host_name, value_mark
@@ -37,6 +39,7 @@ def known_names() -> bytes:
         *_of_variables(),
         *_of_entries(exclusions),
         *(f"excluded {pattern.strip('/')}" for pattern in exclusions.patterns[:MAX_ENTRIES]),
+        f"folder {current_directory()}",
         f"host {host_name()}",
         f"host {host_name()} in {directory_mark()}",
     ]
@@ -47,9 +50,14 @@ def _of_variables() -> Iterator[str]:
     for name, value in os.environ.items():
         if not is_exempt(name, Exempt.LIBRARY_WARNING):
             yield f"${name}"
-            if not is_marked(name) and "@" not in value:  # a URL may hold a password
+            if not _may_be_guessed(name, value):
                 yield f"${name}={value_mark(value)}"
     yield from (f"dotenv ${name}" for name in sorted(dotenv_names())[:MAX_ENTRIES])
+
+
+def _may_be_guessed(name: str, value: str) -> bool:
+    """A mark has 16 bits. They would help to guess a password, but not a key that a service has made."""
+    return (holds_secret(name, value) and not looks_issued(value)) or bool(re.search("://.*@", value))
 
 
 def _of_entries(exclusions: Exclusions) -> list[str]:
@@ -75,14 +83,18 @@ def _may_differ(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
         case kinds.VARIABLE | kinds.DEFAULT:
             return _may_have_other_value(notice, known, lacks_dotenv=lacks_dotenv)
         case kinds.READ | kinds.NAMED | kinds.GIVEN | kinds.MAYBE_KEY | kinds.GLOBBED:
-            may_have = not path.parts or _may_have(path, known)
+            # A masked value of `--env` may be any folder. The judge accepts what a peer has there.
+            is_masked_miss = MASK in notice.subject and not notice.mark.partition("@")[0]
+            may_have = not path.parts or is_masked_miss or _may_have(path, known)
             return may_have and "__pycache__" not in path.parts and not _was_at_home(notice, known)
         case kinds.WROTE | kinds.LOST:
-            is_wanted = not path.is_absolute() or _may_have(path, known)
+            is_wanted = not path.is_absolute() or any(
+                _digest(f"folder {one}") in known for one in path.parents
+            )
             return is_wanted and not _is_excluded(path, known) and not _was_at_home(notice, known)
         case kinds.PROGRAM:
             return notice.mark != kinds.SOUGHT
-    return notice.kind == kinds.LEFT_BEHIND
+    return notice.kind == kinds.LEFT_BEHIND or (notice.kind, notice.mark) == (kinds.WARNING, REPORTED)
 
 
 def _may_have_other_value(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
@@ -100,10 +112,11 @@ def _may_have(path: PurePosixPath, known: bytes) -> bool:
 
 
 def _was_at_home(notice: Notice, known: bytes) -> bool:
-    """Whether a task has found the submitter's own file. A glob does not tell where it has started."""
+    """Whether a task has looked at the submitter's own disk. A glob does not tell where it has started."""
     found, directory, *_ = (*notice.mark.split("@"), "")
-    place = "" if os.path.isabs(notice.subject) else f" in {directory}"
-    return bool(found) and _digest(f"host {notice.host}{place}") in known
+    if os.path.isabs(notice.subject):
+        return bool(found) and _digest(f"host {notice.host}") in known
+    return _digest(f"host {notice.host} in {directory}") in known
 
 
 def _is_excluded(path: PurePosixPath, known: bytes) -> bool:

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator
 from pathlib import Path
 from threading import Timer
+from unittest import mock
 
 import pytest
 import ringreduce as rr
@@ -32,7 +33,8 @@ def mapper(line):
 def peer(keys_directory: Path) -> Iterator[str]:
     options = ["--keys", str(keys_directory), "--slots", "1", "--working-folder", "empty"]
     with LocalPeers(options=options, quiet=True) as peers:
-        peers.start(1)
+        with mock.patch.dict(os.environ, FLAVOUR="small"):
+            peers.start(1)
         yield peers.peers[0].address
 
 
@@ -87,6 +89,18 @@ def test_an_output_that_peers_withhold_is_shown_until_a_client_writes_it(ringred
     assert ringreduce("result", job, "-o", "ring:held", "--peer", peer).returncode == 0
     assert "held/_SUCCESS" in ringreduce("ls", "--peer", peer).stdout
     assert "COMMITTED" in listed()
+
+
+def test_the_advised_command_does_not_publish_what_a_peers_own_value_has_changed(
+    ringreduce: Run, peer: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("job.py").write_text("import os\ndef mapper(line):\n    yield line, os.environ['FLAVOUR']")
+    monkeypatch.setenv("FLAVOUR", "large")
+    job = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:other", "--peer", peer).stdout[:12]
+    assert any("UNPUBLISHED" in ringreduce("status", job, "--peer", peer).stdout for _ in range(60))
+    done = ringreduce("result", job, "-o", "ring:other", "--peer", peer)
+    assert (done.returncode, "FLAVOUR, which has another value" in done.stderr) == (1, True)
+    assert "other/" not in ringreduce("ls", "--peer", peer).stdout
 
 
 def test_a_dataset_gives_no_rows_and_a_pool_loses_no_file_silently(peer: str, keys_directory: Path) -> None:

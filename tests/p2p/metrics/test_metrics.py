@@ -9,16 +9,18 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 from urllib.parse import urlsplit
 
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from mapreduce.engines.protocol.record import JobStatus
 from membership.view import Member, NodeId
 from p2p.errors import BadAddress, BadConfig
 from p2p.messages.questions import MembersAre
 from p2p.metrics.endpoint import MAX_CONNECTIONS, MetricsEndpoint
-from p2p.metrics.families import HELP, Samples
+from p2p.metrics.families import HELP, Samples, _counted_as
 from p2p.metrics.tokens import token_in
 from p2p.transport.addresses import HostPort
 from tools.checks.dashboard.scene import http_get
@@ -109,3 +111,15 @@ def test_a_file_without_a_usable_token_is_refused(tmp_path: Path, content: str) 
 def test_the_monitoring_files_use_metrics_that_exist(name: str) -> None:
     used = set(re.findall(r"ringreduce_(\w+)", (DOCS / "monitoring" / name).read_text()))
     assert set() < used <= set(HELP)
+
+
+@pytest.mark.parametrize(
+    ("state", "shown", "counted"),
+    [
+        ("COMMITTED", "SCRIPT_FAILED", "FAILED"),
+        ("FAILED", "FAILED", "FAILED"),
+        ("FAILED", "REPLACED", "CANCELLED"),
+    ],
+)
+def test_only_what_needs_attention_counts_as_failed(state: str, shown: str, counted: str) -> None:
+    assert _counted_as(SimpleNamespace(state=JobStatus[state], shown_state=shown)) is JobStatus[counted]

@@ -9,8 +9,10 @@ from random import Random
 
 import pytest
 
+from mapreduce.tasks.drawing.generator_search import search
 from tools.simulation.peers.devices import Devices
 from tools.simulation.peers.interception import Interception
+from tools.simulation.peers.kernel import Kernel
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.world import PeersWorld
 
@@ -60,3 +62,9 @@ def test_an_outage_refuses_its_calls_and_keeps_the_bytes(
     assert errors == expected
     assert afterwards == [b"kept"]
     assert world.fired[outage]
+
+
+def test_no_task_takes_the_simulated_system_for_a_generator_that_it_may_seed() -> None:
+    """File ids would then repeat."""
+    with Interception(Kernel(), Random(0), lambda _name: None):
+        assert search([os.urandom], skips_large=False).generators == []

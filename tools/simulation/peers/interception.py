@@ -7,6 +7,7 @@ real, in memory where the system has such a place; `disks` says what happens to 
 
 from __future__ import annotations
 
+import _random
 import gc
 import os
 import random
@@ -71,7 +72,9 @@ class Interception:
 
     def __init__(self, kernel: Kernel, entropy: Random, on_failpoint: Callable[[str], None]) -> None:
         self._kernel = kernel
-        self._entropy = entropy
+        # Tasks seed each `Random` that their functions reach, and `os.urandom` leads to this one.
+        self._entropy = _random.Random()
+        self._entropy.setstate(entropy.getstate()[1])
         self._on_failpoint = on_failpoint
         self._undo = ExitStack()
 
@@ -106,7 +109,7 @@ class Interception:
                 super().seed(entropy.getrandbits(64) if a is None else a, version)
 
         def draw(count: int) -> bytes:
-            return entropy.randbytes(count)
+            return entropy.getrandbits(8 * count).to_bytes(count, "little")
 
         self.replace(time, "monotonic", lambda: kernel.now)
         self.replace(time, "perf_counter", lambda: kernel.now)

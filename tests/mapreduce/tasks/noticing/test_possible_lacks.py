@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from mapreduce.system.difference_rule import REPORTED
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing import possible_lacks as module
 from mapreduce.tasks.noticing.listings import ALL, listing_mark
@@ -51,7 +52,7 @@ def test_a_variable_with_another_value_is_doubted(kind: str, doubted, monkeypatc
 
 
 @pytest.mark.parametrize(("name", "value"), [("DB_PASSWORD", "{}"), ("DB", "mysql://me:{}@host")])
-def test_nothing_is_told_of_a_secret(name: str, value: str, monkeypatch) -> None:
+def test_nothing_is_told_of_a_password(name: str, value: str, monkeypatch) -> None:
     monkeypatch.setenv(name, value.format("one"))
     first = known_names()
     monkeypatch.setenv(name, value.format("two"))
@@ -89,3 +90,22 @@ def test_a_file_that_stays_on_a_peer_is_doubted_unless_it_is_excluded(doubted, m
         "new.png",
         "other.png",
     ]
+
+
+@pytest.mark.parametrize(
+    ("name", "value"), [("MAX_TOKENS", "500"), ("SENDER", "a@b.org"), ("API_KEY", "q7Lm2Xv9Tz4Rb8Wd1Kp")]
+)
+def test_an_equal_value_is_not_doubted_for_its_name(name: str, value: str, doubted, monkeypatch) -> None:
+    monkeypatch.setenv(name, value)
+    assert not doubted(Notice(kinds.VARIABLE, name, value_mark(value)))
+
+
+def test_a_miss_is_doubted_behind_a_masked_value_but_not_in_the_submitters_own_folder(doubted) -> None:
+    assert doubted(Notice(kinds.READ, "***/a", "@1", "another")) == ["***/a"]
+    assert not doubted(Notice(kinds.READ, "***/a", "2:3@1", "another"))
+    assert not doubted(Notice(kinds.READ, "data/none", f"@{directory_mark()}", host_name()))
+
+
+def test_a_new_file_at_the_projects_top_and_a_workers_own_finding_are_doubted(doubted) -> None:
+    assert doubted(Notice(kinds.WROTE, f"{Path.cwd()}/new.png", "2:3@1", "another"))
+    assert doubted(Notice(kinds.WARNING, "a lock", REPORTED), Notice(kinds.WARNING, "slow")) == ["a lock"]
