@@ -445,7 +445,7 @@ def test_an_input_may_be_a_path(tmp_path: Path) -> None:
         assert list(result) == [("a", 1)]
 
 
-def test_a_users_step_has_only_the_fields_that_the_manual_names() -> None:
+def test_a_users_step_has_no_fields_of_the_planner() -> None:
     members = {name for name in dir(Step) if not name.startswith("_")}
     assert len(members) == 19
     assert members.isdisjoint({"may_merge", "may_shrink", "has_caches", "has_fallback"})

@@ -42,8 +42,17 @@ class Cycle:
         self.itself = self
 
 
+@pytest.fixture
+def unfrozen():
+    """The collector moves no objects if a program has frozen some, as `tests/conftest.py` does."""
+    gc.unfreeze()
+    yield
+    gc.freeze()
+
+
 @pytest.mark.slow
 @pytest.mark.gate
+@pytest.mark.usefixtures("unfrozen")
 def test_a_loop_around_collect_frees_the_cycles_of_earlier_rounds() -> None:
     count = 2 * MANY_OBJECTS
     width = sys.getallocatedblocks() // count + 8  # the rows outnumber this process's objects
@@ -61,7 +70,7 @@ def test_a_loop_around_collect_of_few_rows_searches_no_old_objects(monkeypatch: 
     with rr.session(inline=True):
         rows = rr.items([0]).flat_map(lambda _: [[0.5]] * 2 * MANY_OBJECTS)
         rows.collect()
-        monkeypatch.setattr(gc, "freeze", lambda: pytest.fail("that would make a search due"))
+        monkeypatch.setattr(collector, "_make_old", lambda: pytest.fail("that would make a search due"))
         assert len(rows.collect()) == 2 * MANY_OBJECTS
 
 

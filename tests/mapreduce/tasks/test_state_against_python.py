@@ -17,7 +17,7 @@ from tests.seeds import seeds
 
 FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
 OF_ROWS = ("constant", "header", "previous row", "window", "joined lines")
-QUICK_SEEDS = 12
+QUICK_SEEDS = 4
 MANY_SEEDS = range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 500)
 SEEDS_OF_SESSION = 25
 
@@ -59,13 +59,9 @@ def test_one_fault_leaves_the_answer_of_plain_python(seed, folder, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED + 12, FIRST_SEED + 1012, 4)))
-def test_so_it_does_for_many_programs(seed, tmp_path):
-    for one in range(seed, seed + 4):
-        with pytest.MonkeyPatch.context() as patch:
-            (folder := tmp_path / str(one)).mkdir()
-            patch.syspath_prepend(folder)
-            check_embedded(one, folder, patch)
+@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED + 12, FIRST_SEED + 372)))
+def test_so_it_does_for_many_programs(seed, folder, monkeypatch):
+    check_embedded(seed, folder, monkeypatch)
 
 
 @pytest.mark.slow

@@ -55,7 +55,7 @@ def size(_):
 print(multiprocessing.Pool().map(size, range(3)))
 """
 
-# Only one record reaches the effect, which its worker does not repeat. Most partitions are empty.
+# Only one record reaches the effect. Most partitions are empty.
 INSERTS = """
 import os, tempfile
 import ringreduce as rr

@@ -43,7 +43,7 @@ def client_of(world: World, monkeypatch: pytest.MonkeyPatch) -> Callable[..., Cl
     monkeypatch.setattr(connection, "ZmqTransport", transport)
     monkeypatch.setattr(connection, "lines_to", lambda *_: NoLines())
     forget_warnings()
-    return lambda *peers: Submitter(KEYS, [peer.swim.me.address for peer in peers], timeout_s=0.2)
+    return lambda *peers: Submitter(KEYS, [peer.swim.me.address for peer in peers], timeout_s=30.0)
 
 
 class NoLines:

@@ -166,8 +166,7 @@ def test_a_client_of_a_module_gets_its_variable_or_its_file(on_ring: Project) ->
     )
 
 
-@pytest.mark.gate
-@pytest.mark.parametrize("form", ["module", "class"])
+@pytest.mark.parametrize("form", ["module", pytest.param("class", marks=pytest.mark.gate)])
 def test_a_client_that_was_moved_as_advised_does_not_hide_a_new_model(project: Project, form: str) -> None:
     client = "client = Client()\n" if form == "module" else "client = Client(); n = 1\n"
     project.write("label.py", f"{HEAD}{client}def f(row): return client.ask(row)\n{ACTION}")

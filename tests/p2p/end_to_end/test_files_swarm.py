@@ -22,7 +22,7 @@ from p2p.client.sending.inputs import expand_ring
 from p2p.messages import files as f
 from p2p.transport.key_source import KeySource
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 
 Run = Callable[..., "subprocess.CompletedProcess[str]"]
 LIMIT_S = 60.0

@@ -15,7 +15,7 @@ from mapreduce import Job
 from p2p.client.jobs import JobHandle
 from p2p.client.local_swarm import LocalSwarm
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 
 LIMIT_S = 60.0
 WORDS = 400

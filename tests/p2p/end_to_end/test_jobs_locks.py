@@ -17,7 +17,7 @@ from mapreduce import Job, task
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.swarm import Swarm
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 
 LIMIT_S = 60.0
 

@@ -165,5 +165,8 @@ def test_secrets_of_six_kinds_reach_no_log_history_report_or_dashboard(site: Sit
             answer(f"{path}/{row['id']}")
     assert any("***" in text for path, text in texts.items() if path.startswith("api/logs"))
     stored = [*site.root.glob("*.log"), *site.root.glob("*.html"), *(site.root / "state").rglob("*")]
+    of_peers = list(site.root.glob("data*/history/**/*"))
+    assert (len(list(site.root.glob("*.html"))), bool(of_peers)) == (2, True)
+    stored += of_peers
     texts |= {str(path): path.read_text(errors="replace") for path in stored if path.is_file()}
     assert [name for name, text in texts.items() if MARK in text] == []

@@ -24,7 +24,7 @@ from tests.p2p.end_to_end.test_jobs_losses import (
 )
 from tests.p2p.jobs_inputs import words_in
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 
 
 @pytest.mark.gate

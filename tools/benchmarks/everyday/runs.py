@@ -58,7 +58,10 @@ def measure(side: Side, verb: str, path: Path) -> Run:
     Raises:
         subprocess.CalledProcessError: it has failed.
     """
-    with TemporaryDirectory() as folder, patch.dict(os.environ, XDG_STATE_HOME=f"{folder}/state"):
+    with (
+        TemporaryDirectory() as folder,
+        patch.dict(os.environ, XDG_STATE_HOME=f"{folder}/state", RINGREDUCE_HISTORY="on"),
+    ):
         project, out, printed = Path(folder, "project"), Path(folder, "out"), Path(folder, "printed")
         shutil.copytree(Path(__file__).with_name("programs"), project / "programs")
         command = _command(side, verb, path, out)

@@ -116,7 +116,8 @@ def story(laptop: Laptop, fault: str) -> list[str]:
     found = laptop.run("env", "RINGREDUCE_ON=ring", new, "stored.py").stdout
     claims["the table or cache differs"] = bool(stored) and found == stored
     claims["the unfetched result is lost"] = "be\t2" in cli(new, "attach", unfetched, "-q").stdout
-    claims["copies are missing"] = "warning" not in cli(new, "health", "--min-peers=3").stderr
+    health = cli(new, "health", "--min-peers=3")
+    claims["the ring is not healthy"] = health.returncode == 0 and "warning" not in health.stderr
     claims["the old release cannot stop the ring"] = cli(old, "down").returncode == 0
     return [f"{fault}: {problem}" for problem, holds in claims.items() if not holds]
 

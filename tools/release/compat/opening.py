@@ -27,12 +27,19 @@ LIMIT_S = 60.0
 CLOCK = Path(__file__).with_name("clock")
 
 
+@contextmanager
+def archive(path: Path) -> Iterator[tarfile.TarFile]:
+    """Open an archive of samples for extracting."""
+    with tarfile.open(path) as tar:
+        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+        yield tar
+
+
 def unpack(samples: Path, directory: Path) -> None:
     """Copy the samples of a release, `tests/stored/RELEASE`, to where peers may work on them."""
     from tools.release.compat import sample_detached
 
-    with tarfile.open(samples / "peers.tar.gz") as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / "peers.tar.gz") as tar:
         tar.extractall(directory)
     (directory / "samples.json").write_bytes((samples / "samples.json").read_bytes())
     sample_detached.rewrite_paths(directory, sample_detached.PLACEHOLDER, str(directory.resolve()))
@@ -71,7 +78,7 @@ class Peer(NamedTuple):
             words = ["attach", job, "--peer", self.address, "--keys", str(self.keys)]
             command = [sys.executable, "-m", "p2p", *words]
             done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-            if done.returncode != 1 or "release" not in done.stderr:
+            if done.returncode != 1 or "an earlier release of ringreduce submitted" not in done.stderr:
                 found.append(f"the failure of job {job}: exit code {done.returncode}, {done.stderr}")
         return found
 

@@ -20,7 +20,7 @@ from typing import Any
 from mapreduce.tasks.caching.result_logs import summary_of_log
 from membership.features import LEVEL
 from p2p import LocalSwarm, Swarm
-from tools.release.compat.opening import is_of_earlier_level, single_peer
+from tools.release.compat.opening import archive, is_of_earlier_level, single_peer
 from tools.release.compat.sample_formats import absent_formats_of_0_12
 from tools.release.compat.sample_paid_rows import LAST_ROW, RECORDING_VARIABLE
 from tools.release.compat.sample_peers import LIMIT_S, until
@@ -49,8 +49,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make the script, its `.ringreduce`, the folder `ring` and `samples.json` in a folder."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         tar.extractall(top)
 
 

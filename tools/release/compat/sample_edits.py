@@ -19,7 +19,7 @@ from pathlib import Path
 
 from mapreduce import items
 from p2p import LocalSwarm, Swarm
-from tools.release.compat.opening import single_peer
+from tools.release.compat.opening import archive, single_peer
 from tools.release.compat.sample_formats import absent_formats_of_0_13
 from tools.release.compat.sample_paid_rows import RECORDING_VARIABLE
 from tools.release.compat.sample_peers import LIMIT_S, until
@@ -47,8 +47,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make the script, its `.ringreduce`, the folder `ring` and `samples.json` in a folder."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         tar.extractall(top)
 
 

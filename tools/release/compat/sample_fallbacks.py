@@ -21,7 +21,7 @@ from mapreduce import Job
 from mapreduce.engines.protocol.outcome import JobStatus
 from p2p import LocalSwarm, Swarm
 from tools.release.compat import sample_values
-from tools.release.compat.opening import single_peer
+from tools.release.compat.opening import archive, single_peer
 from tools.release.compat.sample_formats import absent_formats_of_0_14
 from tools.release.compat.sample_peers import LIMIT_S, until
 from tools.release.compat.sample_skipped_rows import RECORDING_VARIABLE
@@ -52,8 +52,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make the script, its `.ringreduce`, the folders `ring` and `values`, and `samples.json` in a folder."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         tar.extractall(top)
 
 

@@ -25,6 +25,7 @@ from dateutil import tz
 from mapreduce import InputError, items, read, read_csv, session
 from mapreduce.records.outputs.incomplete_marks import mark_incomplete
 from mapreduce.records.values.columns import MARKED, pack_marked, unpack_column
+from tools.release.compat.opening import archive
 from tools.release.compat.sample_file_rows import LAST_WORDS, RECORDING_VARIABLE
 from tools.release.compat.sample_formats import absent_formats_of_0_15
 from tools.release.compat.sample_peers import LIMIT_S
@@ -56,8 +57,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make the script, its files, `.ringreduce` and `state`, the outputs and `samples.json` in a folder."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         tar.extractall(top)
 
 

@@ -18,7 +18,7 @@ import time
 from pathlib import Path
 
 from p2p import LocalSwarm
-from tools.release.compat.opening import single_peer
+from tools.release.compat.opening import archive, single_peer
 
 ARCHIVE = "names.tar.gz"
 SCRIPTS = ("sample_named_values.py", "sample_imported_names.py")
@@ -52,8 +52,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make the scripts, their files and `.ringreduce`, the folder `ring` and `samples.json` in a folder."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         tar.extractall(top)
 
 

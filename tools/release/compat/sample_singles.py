@@ -20,6 +20,7 @@ from mapreduce.records.outputs.partial_output import replace_files
 from p2p.extensions.each_and_launch.client.changes import Change
 from p2p.extensions.each_and_launch.client.elsewhere import files_for_output
 from p2p.messages.leader_worker import pack_record
+from tools.release.compat.opening import archive
 
 ARCHIVE = "singles.tar.gz"
 JOB = "ab" * 16
@@ -53,8 +54,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make `host`, `record` and `fetched` in a folder."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         for member in tar.getmembers():
             tar.extract(member, top)
             time_ns = int(member.pax_headers[_EXACT_TIME])

@@ -21,6 +21,7 @@ from p2p.client.trash import Trash
 from p2p.client.trash.runs import end_runs
 from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.messages.shares import Link
+from tools.release.compat.opening import archive
 
 ARCHIVE = "trash.tar.gz"
 PLACEHOLDER = "/SAMPLE"
@@ -49,8 +50,7 @@ def write(directory: Path) -> None:
 
 def unpack(samples: Path, top: Path) -> None:
     """Make `project` and `state` in a folder. The second is for `XDG_STATE_HOME`."""
-    with tarfile.open(samples / ARCHIVE) as tar:
-        tar.extraction_filter = getattr(tarfile, "data_filter", None)  # Python has none before 3.11.4
+    with archive(samples / ARCHIVE) as tar:
         for member in tar.getmembers():
             member.uid, member.uname = os.geteuid(), ""  # the trash of another user is not listed
             tar.extract(member, top)

@@ -96,7 +96,7 @@ BORDERS = {
 }
 
 
-@pytest.mark.parametrize("slots", [0, 48])
+@pytest.mark.parametrize("slots", [pytest.param(0, marks=pytest.mark.slow), 48])
 @pytest.mark.parametrize("border", BORDERS)
 def test_a_csv_row_forgives_a_spelling_behind_a_border(border, slots):
     with on_slots(slots, pickled=False):

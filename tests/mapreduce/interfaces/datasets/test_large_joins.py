@@ -86,20 +86,19 @@ def test_a_broadcast_join_needs_no_shuffle_although_functions_follow_it():
     assert [report["reduce_tasks"] for report in session.reports] == [0, 0]
 
 
-@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.parametrize("seed", range(8))
 def test_a_generated_join_is_right_stores_no_table_and_keeps_a_small_ones_order_and_parts(seed):
     check(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(24, 400)))
+@pytest.mark.parametrize("seed", seeds(range(8, 400)))
 def test_more_generated_joins(seed):
     check(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.gate
-@pytest.mark.parametrize("first", [0, 12])
+@pytest.mark.parametrize("first", [pytest.param(0, marks=pytest.mark.gate), 12])
 def test_peers_merge_a_join_that_proves_small_into_the_same_part(first, shared_ring):
     for seed in range(first, first + 12):
         if Query(seed).is_small:

@@ -80,7 +80,7 @@ def test_a_day_as_text_is_refused_if_older_files_store_another_type(old: object,
 
 
 @pytest.mark.usefixtures("inline")
-def test_the_examples_delete_a_customer_and_move_a_day() -> None:
+def test_a_customer_is_deleted_and_a_day_is_moved() -> None:
     visits = [("2026-03-01", "c1"), ("2026-03-01", "c17"), ("2026-03-02", "c17"), ("2062-03-01", "c2")]
     rows = rr.items([{"day": day, "customer": customer} for day, customer in visits])
     rows.write_parquet("visits", partition_by="day", replace_partitions=True)

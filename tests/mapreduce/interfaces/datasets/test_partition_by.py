@@ -138,7 +138,7 @@ def test_names_are_those_of_hive(
     assert warning in told[0] if warning else not told
 
 
-def test_a_folder_does_not_depend_on_the_other_values_of_its_task() -> None:
+def test_a_whole_number_beside_floats_gets_the_folder_of_a_float() -> None:
     assert {name.partition("/")[0] for name in write(days(1, 1.5, 1, 2), "parquet")} == {
         "day=1.0",
         "day=1.5",

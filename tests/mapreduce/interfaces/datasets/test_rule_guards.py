@@ -95,7 +95,6 @@ def test_slicing_a_step_keeps_the_steps_before_it() -> None:
     assert sum(step.is_sliceable for step in steps) >= 2
 
 
-@pytest.mark.usefixtures("inline")
 def test_state_behind_a_shuffle_gets_all_rows() -> None:
     seen: list[int] = []
 
@@ -105,4 +104,5 @@ def test_state_behind_a_shuffle_gets_all_rows() -> None:
 
     for rows in (rr.items(range(40)).repartition(2), rr.items(range(40)).sort(partitions=2)):
         seen.clear()
-        assert rows.map(numbered).collect() == list(range(1, 41))
+        with rr.session(workers=2):
+            assert rows.map(numbered).collect() == list(range(1, 41))

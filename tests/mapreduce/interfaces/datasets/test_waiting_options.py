@@ -117,6 +117,6 @@ def test_results_that_are_put_into_a_container_of_the_script_get_one_process_and
 ):
     (tmp_path / "script.py").write_text(f"{program}.count()")
     given = {"rows": rr.items([1]), "partial": partial, "cache": cache, "Client": Client}
-    with rr.session(inline=True), suppress(rr.TaskFailed):
+    with rr.session(inline=True), suppress(*[rr.TaskFailed] * is_told):
         runpy.run_path(str(tmp_path / "script.py"), given, "__main__")
     assert ("changes `found`, so it gets all rows" in capsys.readouterr().err) == is_told

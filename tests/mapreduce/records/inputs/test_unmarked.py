@@ -98,7 +98,7 @@ def test_lines_in_another_width_or_byte_order_than_the_named_one_are_refused(
 
 
 @pytest.mark.parametrize("codec", WIDE)
-def test_named_text_stays_although_its_low_bytes_are_zero(tmp_path: Path, codec: str) -> None:
-    text = "\u3000" * 20 + "\u4e00"
+@pytest.mark.parametrize("text", ["\u3000" * 20 + "\u4e00", "ਸਤਿ ਸ੍ਰੀ ਅਕਾਲ", "你好 world"])
+def test_named_text_stays_although_its_bytes_look_like_ascii(tmp_path: Path, codec: str, text: str) -> None:
     (tmp_path / "a").write_bytes(f"{text}\n".encode(codec))
     assert read(tmp_path / "a", Text(codec)) == [text]

@@ -18,6 +18,7 @@ def test_rows_equal_plain_python_and_no_stored_row_is_passed_again(seed: int, tm
     History(seed, tmp_path, inline=True).run_some(6, FAULTS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", seeds(range(30, 38)))
 def test_the_first_offer_after_each_of_three_edits_is_the_last_whole_run(seed: int, tmp_path: Path) -> None:
     History(seed, tmp_path, inline=True).run_edits()

@@ -19,11 +19,6 @@ def inline(tmp_path):
         yield session
 
 
-@pytest.fixture(params=[{}], ids=["slot"])
-def options(request):
-    return request.param
-
-
 def named(rows, error):
     return [f"{row}: {error.status}" for row in rows]
 
@@ -44,39 +39,39 @@ def expected(rows, bad):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_exactly_the_bad_rows_fall_back_and_a_rerun_calls_only_them(options, seed):
+def test_exactly_the_bad_rows_fall_back_and_a_rerun_calls_only_them(seed):
     draw = random.Random(seed)
     rows = draw.choices(range(30), k=40)
     bad, size = set(draw.sample(rows, 3)), draw.choice([2, 5, 16, 40])
-    assert embedded(rows, bad, size, **options).collect() == expected(rows, bad)
+    assert embedded(rows, bad, size).collect() == expected(rows, bad)
     paid = [row for batch in batches if bad.isdisjoint(batch) for row in batch]
     assert sorted(paid) == sorted(set(rows) - bad)
     batches.clear()
-    assert embedded(rows, bad, size, **options).collect() == expected(rows, bad)
+    assert embedded(rows, bad, size).collect() == expected(rows, bad)
     assert {row for batch in batches for row in batch} == bad
 
 
-def test_one_bad_row_costs_two_calls_for_each_halving(options, capsys):
-    embedded(range(3), (), **options).count()
+def test_one_bad_row_costs_two_calls_for_each_halving(capsys):
+    embedded(range(3), ()).count()
     batches[:] = [[]]  # a first call that fails and fills a list may have left half a load
-    assert embedded(range(35), {13}, 35, **options).collect() == expected(range(35), {13})
+    assert embedded(range(35), {13}, 35).collect() == expected(range(35), {13})
     assert sorted(map(len, batches)) == [0, 1, 1, 2, 2, 4, 4, 8, 8, 16, 16, 32]
     told = capsys.readouterr().err
     assert "gave 1 row to its fallback" in told
     assert "reused 3 rows, computed 31" in told
 
 
-def test_without_a_cache_a_batch_stays_whole(options):
-    rows = embedded(range(16), {3}, cache=None, ignore_edits=False, **options)
+def test_without_a_cache_a_batch_stays_whole():
+    rows = embedded(range(16), {3}, cache=None, ignore_edits=False)
     assert rows.collect() == expected(range(16), range(8))
 
 
-def test_equal_rows_do_not_share_the_result_of_a_half(options):
-    rows = embedded([1, 2, 1, 3], {3}, fallback=lambda some, _: [[row] for row in some], **options)
+def test_equal_rows_do_not_share_the_result_of_a_half():
+    rows = embedded([1, 2, 1, 3], {3}, fallback=lambda some, _: [[row] for row in some])
     assert rows.map(lambda row: row.append(0) or len(row), divisible=True).collect() == [2] * 4
 
 
-def test_no_result_is_stored_for_a_row_that_a_failed_call_has_changed(options):
+def test_no_result_is_stored_for_a_row_that_a_failed_call_has_changed():
     def halved_in_place(arrays):
         for array in arrays:
             array //= 2
@@ -85,12 +80,12 @@ def test_no_result_is_stored_for_a_row_that_a_failed_call_has_changed(options):
         return [int(array[0]) for array in arrays]
 
     rows = rr.items([np.array([n]) for n in (8, 1, 16, 32)], per_task=4).map_batches(
-        halved_in_place, cache="c", fallback=lambda some, _: [None] * len(some), **options
+        halved_in_place, cache="c", fallback=lambda some, _: [None] * len(some)
     )
     assert rows.collect() == rows.collect() == [4, None, 8, 16]
 
 
-def test_nor_for_one_that_cannot_be_restored(options):
+def test_nor_for_one_that_cannot_be_restored():
     def reshaped(arrays):
         for array in arrays:
             array.resize((1, *array.shape))
@@ -100,9 +95,7 @@ def test_nor_for_one_that_cannot_be_restored(options):
 
     def run(*numbers):
         rows = rr.items(numbers, per_task=2).map(lambda n: np.array([n]))
-        return rows.map_batches(
-            reshaped, size=2, cache="c", fallback=lambda some, _: [None] * len(some), **options
-        )
+        return rows.map_batches(reshaped, size=2, cache="c", fallback=lambda some, _: [None] * len(some))
 
     run(1, 0).count()
     assert run(1).collect() == [2]

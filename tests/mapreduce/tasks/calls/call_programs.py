@@ -380,7 +380,7 @@ class Program:
         found.calls.update({(number, key): calls for key, _ in rows})
         if faults == ["dead"]:
             found.dead.update((number, key) for key, _ in rows)
-        if "error" in faults:
+        if "error" in faults and function.has_fallback:
             found.unsteady.add(number)
         if function.has_fallback and (faults[-1] or faults.count("error") >= most - 1):
             found.witnesses += ROWS if plan[2] == "map_batches" else number + 1

@@ -109,6 +109,7 @@ class Service(Spy):
         """Run `mapped`. Check that all other rows have their results, in order."""
         results = self.mapped(*arguments, **options).collect()
         assert all(result in (None, row) for row, result in enumerate(results))
+        assert len(results) > max((row for call in self.calls for row in call.rows), default=-1)
         return [row for row, result in enumerate(results) if result is None]
 
     @property

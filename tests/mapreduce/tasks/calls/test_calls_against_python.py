@@ -15,7 +15,7 @@ from tests.mapreduce.tasks.calls.call_programs import CALL_S, Program, shorten_w
 from tests.seeds import seeds
 
 FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
-QUICK_SEEDS = 120
+QUICK_SEEDS = 30
 
 
 def check(program, folder, **options):

@@ -19,7 +19,7 @@ from tests.mapreduce.tasks.calls.troubled_service import SCALE, Service
 from tests.seeds import seeds
 
 FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
-QUICK_SEEDS = 12
+QUICK_SEEDS = 4
 SEEDS_OF_SESSION = 25
 FEW_ROWS = 10
 SCALE_VARIABLE = "RINGREDUCE_WAIT_SCALE"

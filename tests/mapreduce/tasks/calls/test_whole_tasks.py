@@ -117,6 +117,15 @@ def test_a_bad_row_fails_the_job_and_only_a_stale_process_repeats_the_task(
     assert "whole tasks" not in str(failed.value)
 
 
+def test_a_job_with_a_setup_gets_a_new_process_for_its_last_try(busy, monkeypatch):
+    call = slow(busy, {50: 9})
+    job = rr.Job(lambda line: [(call(line), 1)], divisible=True, setup=lambda: None)
+    monkeypatch.setattr(held_objects, "may_hold_objects", lambda *_: False)
+    with pytest.raises(rr.TaskFailed, match="line 51"):
+        run(job, busy.path, split_bytes=1 << 20)
+    assert [attempt for line, attempt in busy.calls if line == "50"] == [1, 2, 3, 3]
+
+
 def test_a_function_with_a_fallback_that_exits_for_one_row_repeats_no_other_call(busy, monkeypatch):
     monkeypatch.setattr(held_objects, "may_hold_objects", lambda *_: True)
 
@@ -155,6 +164,11 @@ def test_a_class_and_a_library_s_object_may_be_stale_but_constants_not():
     assert may_hold_objects([Model])
     assert may_hold_objects([lambda row: LOCK.locked() or row])
     assert not may_hold_objects([lambda row: os.getpid() and row in NAMES])
+
+
+def test_a_function_that_cannot_be_searched_may_be_stale(monkeypatch):
+    monkeypatch.setattr(held_objects, "reach", lambda *_, **__: 1 / 0)
+    assert may_hold_objects([lambda row: row])
 
 
 @pytest.mark.parametrize(

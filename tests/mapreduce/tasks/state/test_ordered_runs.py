@@ -211,6 +211,7 @@ def test_a_job_does_not_deliver_a_part_twice(tmp_path):
         rr.Job(mapper).run(
             [tmp_path / "in.txt"], split_bytes=50, workers=1, on_part=lambda *part: parts.append(part)
         )
+    assert len({part[0] for part in parts}) == len(parts) > 0
 
 
 def test_each_of_many_small_files_begins_fresh(tmp_path):

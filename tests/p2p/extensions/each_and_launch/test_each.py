@@ -216,7 +216,8 @@ def test_a_private_file_stays_private_and_names_with_an_underscore_need_a_choice
     for name in ("_started_at.log", "_temporary.txt", "_committed_rows", "_started_12", "_committed_12"):
         Path("in", name).touch()
     command = ("each", "umask 077; cat {} >{out}/{/}", "in", "-o", "out", "--local")
-    assert "3 names, such as in/_committed_rows" in ringreduce(*command).stderr
+    refused = ringreduce(*command)
+    assert (refused.returncode, "3 names, such as in/_committed_rows" in refused.stderr) == (2, True)
     assert ringreduce(*command, "--underscores", "skip").returncode == 0
     assert Path("out/a").stat().st_mode & 0o777 == 0o600
 

@@ -13,44 +13,53 @@ import json
 import multiprocessing
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import islice
-from typing import Any
+from typing import Any, TextIO
 
-from .functions import Row, by_user, is_late, label
+from .functions import Row, by_user, checksum, is_late, label
 
 CHUNK_ROWS = 5_000
+CHUNK_CHARS = 500_000
 
 
 def run(verb: str, path: str, out: str, slots: int) -> Any:
     """Without slots there is no pool."""
-    records = _records(path)
-    chunks = iter(lambda: list(islice(records, CHUNK_ROWS)), [])
+    work = partial(_of_chunk, verb, ".csv" in path)
     if not slots:
-        return _merged(verb, map(partial(_of_chunk, verb), chunks), out)
+        return _merged(verb, map(work, _chunks(path)), out)
     with multiprocessing.get_context("fork").Pool(slots) as pool:
-        answer = _merged(verb, pool.imap(partial(_of_chunk, verb), chunks), out)
+        answer = _merged(verb, pool.imap(work, _chunks(path)), out)
         pool.close()
         pool.join()
     return answer
 
 
-def _records(path: str) -> Iterator[Any]:
+def _chunks(path: str) -> Iterator[Any]:
+    """Yield Arrow batches, lists of rows, or texts of whole records."""
     if os.path.isdir(path):
         for name in sorted(os.listdir(path)):
-            yield from _records(os.path.join(path, name))
+            yield from _chunks(os.path.join(path, name))
     elif path.endswith(".parquet"):
         import pyarrow.parquet
 
-        for batch in pyarrow.parquet.ParquetFile(path).iter_batches():
-            yield from batch.to_pylist()
+        yield from pyarrow.parquet.ParquetFile(path).iter_batches(CHUNK_ROWS)
+    elif path.endswith(".json"):
+        with open(path) as file:
+            rows = json.load(file)
+        yield from (rows[start : start + CHUNK_ROWS] for start in range(0, len(rows), CHUNK_ROWS))
     else:
         with _opened(path) as file:
-            if ".csv" in path:
-                yield from islice(csv.reader(file), 1, None)
-            else:
-                yield from json.load(file) if path.endswith(".json") else file
+            yield from _texts(file, is_csv=".csv" in path)
+
+
+def _texts(file: TextIO, *, is_csv: bool) -> Iterator[str]:
+    if is_csv:
+        file.readline()
+    while text := file.read(CHUNK_CHARS) + file.readline():
+        while is_csv and text.count('"') % 2:  # it ends within a field
+            text += file.readline()
+        yield text
 
 
 def _opened(path: str) -> Any:
@@ -61,15 +70,20 @@ def _opened(path: str) -> Any:
     return gzip.open(path, "rt", newline="") if path.endswith(".gz") else open(path, newline="")
 
 
-def _row_of(record: Any) -> Row:
-    if isinstance(record, list):
-        number, day, user, amount, text = record
-        return {"id": int(number), "day": int(day), "user": user, "amount": int(amount), "text": text}
-    return json.loads(record) if isinstance(record, str) else record  # type: ignore[no-any-return]
+def _rows_of(chunk: Any, is_csv: bool) -> Iterable[Row]:
+    if not isinstance(chunk, str):
+        return chunk if isinstance(chunk, list) else chunk.to_pylist()  # type: ignore[no-any-return]
+    lines = io.StringIO(chunk, newline="")
+    if not is_csv:
+        return map(json.loads, lines)
+    return (
+        {"id": int(number), "day": int(day), "user": user, "amount": int(amount), "text": text}
+        for number, day, user, amount, text in csv.reader(lines)
+    )
 
 
-def _of_chunk(verb: str, records: list[Any]) -> Any:
-    rows = map(_row_of, records)
+def _of_chunk(verb: str, is_csv: bool, chunk: Any) -> Any:
+    rows = _rows_of(chunk, is_csv)
     match verb:
         case "write":
             return "".join(json.dumps(label(row)) + "\n" for row in rows)
@@ -99,7 +113,7 @@ def _merged(verb: str, parts: Iterator[Any], out: str) -> Any:
                 file.writelines(parts)
             return None
         case "collect":
-            return len([row for part in parts for row in part])
+            return checksum([row for part in parts for row in part])
         case "count" | "sum":
             return sum(parts)
         case "distinct":

@@ -31,3 +31,8 @@ def amounts(row: Row) -> Iterator[tuple[str, int]]:
 
 def total(user: str, values: Iterator[int]) -> Iterator[tuple[str, int]]:
     yield user, sum(values)
+
+
+def checksum(labelled: list[Row]) -> int:
+    """Stand for collected rows in the comparison of answers."""
+    return sum(row["id"] * row["vowels"] for row in labelled)

@@ -8,7 +8,7 @@ from typing import Any
 
 import ringreduce as rr
 
-from .functions import by_user, is_late, label
+from .functions import by_user, checksum, is_late, label
 
 
 def run(verb: str, path: str, out: str, slots: int) -> Any:
@@ -38,7 +38,7 @@ def _aggregate(rows: Any, _out: str) -> dict[str, int]:
 VERBS: dict[str, Any] = {
     "write": lambda rows, out: rows.map(label).write_json(out) and None,
     "write_csv": lambda rows, out: rows.map(label).write_csv(out) and None,
-    "collect": lambda rows, _: len(rows.map(label).collect()),
+    "collect": lambda rows, _: checksum(rows.map(label).collect()),
     "count": lambda rows, _: rows.filter(is_late).count(),
     "sum": lambda rows, _: rows.sum("amount"),
     "aggregate": _aggregate,

@@ -117,9 +117,7 @@ def test_no_map_is_run_again_where_at_most_r_minus_one_peers_are_down_at_once(
     assert sum(totals.maps_run_again + totals.parts_run_again for totals in gentle) == 0
 
 
-@pytest.mark.parametrize(
-    "first", [pytest.param(0, marks=pytest.mark.gate), *seeds(range(CHUNK, SEEDS, CHUNK))]
-)
+@pytest.mark.parametrize("first", seeds(range(0, SEEDS, CHUNK)))
 def test_a_merged_stage_gives_one_whole_part_whatever_happens_to_the_peers(first: int) -> None:
     assert len(workload("merged").parts) == 1
     for seed in range(first, first + CHUNK):

@@ -75,7 +75,7 @@ def check_generations(seed: int, form: str, place: str, *, in_folders: bool) -> 
         dataset = random.choice([dataset, dataset.map(dict), dataset.sort("id")])
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2, 3))])
 @pytest.mark.parametrize("in_folders", [False, True])
 @pytest.mark.parametrize("form", FORMS)
 def test_random_rows_read_back_in_each_generation(form: str, in_folders: bool, seed: int) -> None:

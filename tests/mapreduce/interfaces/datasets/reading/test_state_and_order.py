@@ -64,9 +64,9 @@ def test_take_counts_on_although_each_of_its_jobs_has_one_task(source: Callable[
     assert numbered(source()).take(9) == list(enumerate(source().collect()))
 
 
-@pytest.mark.usefixtures("inline")
 def test_so_does_a_step_that_skips_bad_records() -> None:
-    assert numbered(files(), on_bad_record="skip:1").collect() == list(enumerate("xyxy"))
+    with rr.session(workers=2):
+        assert numbered(files(), on_bad_record="skip:1").collect() == list(enumerate("xyxy"))
 
 
 @pytest.mark.parametrize("source", ["a file", "one partition", "columns"])

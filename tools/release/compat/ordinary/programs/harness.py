@@ -7,7 +7,6 @@ that of a request, and `think` prints, which pure functions may do. Quick functi
 from __future__ import annotations
 
 import gzip
-import inspect
 import json
 import os
 import re
@@ -28,7 +27,6 @@ T = TypeVar("T")
 
 CALL_S = 0.02
 HELD_ROWS = 80  # of a program that holds something, in files of 20
-DIVISIBLE: dict[str, Any] = {"divisible": True} if "divisible" in inspect.signature(rr.Job).parameters else {}
 _CALLED = "<called>"
 _LOADED = re.compile(r"<(\d+) loads ([^>]+)>")
 

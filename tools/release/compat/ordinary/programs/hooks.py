@@ -13,7 +13,6 @@ from typing import Any, TextIO
 import ringreduce as rr
 
 from tools.release.compat.ordinary.programs.harness import (
-    DIVISIBLE,
     Answers,
     Row,
     csv_of_ids,
@@ -49,7 +48,7 @@ def file_for_each_task(slots: int) -> Answers:
         _details.write(f"{think(int(line))}\n")
         yield line, 1
 
-    _values(rr.Job(mapper, setup=setup, teardown=teardown, **DIVISIBLE), slots)
+    _values(rr.Job(mapper, setup=setup, teardown=teardown, divisible=True), slots)
     written = [int(line) for path in Path().glob("details-*") for line in path.read_text().split()]
     return sorted(written), squares(ROWS)
 
@@ -61,7 +60,7 @@ def seed_for_each_task(slots: int) -> Answers:
     def mapper(line: str) -> Iterator[tuple[int, float]]:
         yield think(int(line)), random.random()
 
-    draws = _values(rr.Job(mapper, setup=lambda: random.seed(rr.task.task_id), **DIVISIBLE), slots)
+    draws = _values(rr.Job(mapper, setup=lambda: random.seed(rr.task.task_id), divisible=True), slots)
     return len(set(draws)), ROWS
 
 
@@ -77,7 +76,7 @@ def slow_setup(slots: int) -> Answers:
         _factor = 1
 
     values = _values(
-        rr.Job(lambda line: [(line, _factor * think(int(line)))], setup=setup, **DIVISIBLE), slots
+        rr.Job(lambda line: [(line, _factor * think(int(line)))], setup=setup, divisible=True), slots
     )
     loads = collections.Counter(Path("loads.log").read_text().split())
     return {"loads": max(loads.values()), "sum": sum(values)}, {"loads": 1, "sum": sum(squares(ROWS))}
@@ -95,7 +94,7 @@ class _Model:
 @program()
 def model_class(slots: int) -> Answers:
     """A class loads its model once in each process."""
-    return csv_of_ids(80 * slots).map(_Model, **DIVISIBLE).collect(), squares(80 * slots)
+    return csv_of_ids(80 * slots).map(_Model, divisible=True).collect(), squares(80 * slots)
 
 
 if __name__ == "__main__":

@@ -20,7 +20,6 @@ from typing import Any
 import ringreduce as rr
 
 from tools.release.compat.ordinary.programs.harness import (
-    DIVISIBLE,
     Answers,
     main,
     observed,
@@ -46,7 +45,7 @@ def _rows_after_rerun(function: Any, slots: int, **options: Any) -> list[str]:
     write_lines("out/part-00000", GOOD_ROWS)
     Path("out/_SUCCESS").touch()
     with suppress(rr.JobError), rr.session(on_bad_record="skip:100", **options, **observed(slots)):
-        rr.read(write_lines("rows.gz", GOOD_ROWS)).map(function, **DIVISIBLE).write("out", overwrite=True)
+        rr.read(write_lines("rows.gz", GOOD_ROWS)).map(function, divisible=True).write("out", overwrite=True)
     return [row for part in sorted(Path("out").glob("part-*")) for row in part.read_text().split()]
 
 
@@ -111,7 +110,7 @@ def two_unfit_peers(_slots: int) -> Answers:
         counts = []
         for start, on_bad_record in ((0, "skip:100"), (100, "fail")):
             with rr.session(on=ring, on_bad_record=on_bad_record):
-                counts.append(len(rr.items(range(start, start + 100)).map(parse, **DIVISIBLE).collect()))
+                counts.append(len(rr.items(range(start, start + 100)).map(parse, divisible=True).collect()))
     repeated = [failure for failure, times in Counter(log.read_text().splitlines()).items() if times > 1]
     return (counts, repeated), ([100, 100], [])
 
@@ -132,7 +131,7 @@ def circle_of_links(slots: int) -> Answers:
     try:
         with rr.session(task_timeout_s=1, **observed(slots)):
             sites = rr.read(write_lines("sites.gz", range(10)))
-            sites.flat_map(pages, **DIVISIBLE).map(parse, **DIVISIBLE).count()
+            sites.flat_map(pages, divisible=True).map(parse, divisible=True).count()
     except rr.JobError as error:
         return "stopped" if "longer than 1 s" in str(error) else str(error), "stopped"
     return "never stopped", "stopped"
@@ -149,7 +148,7 @@ def _calls_of_a_row_that_fails_once(hold: Callable[[], Any]) -> int:
             raise ConnectionError("reset")
         held.close()
 
-    rr.read(write_lines("rows.gz", range(40))).map(call, **DIVISIBLE).count()
+    rr.read(write_lines("rows.gz", range(40))).map(call, divisible=True).count()
     return os.path.getsize("calls")
 
 
@@ -192,7 +191,7 @@ def dead_connection(slots: int) -> Answers:
             raise ConnectionError("the connection is closed")
         yield int(row), 1
 
-    job = rr.Job(mapper, setup=connect, max_attempts=4, **DIVISIBLE)
+    job = rr.Job(mapper, setup=connect, max_attempts=4, divisible=True)
     rows = [row for row, _ in job.run(write_lines("rows.gz", range(60)), **observed(slots))]
     return (os.path.getsize("calls") <= 3, rows), (True, list(range(60)))
 
