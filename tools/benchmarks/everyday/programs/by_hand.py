@@ -72,7 +72,7 @@ def _opened(path: str) -> Any:
 
 def _rows_of(chunk: Any, is_csv: bool) -> Iterable[Row]:
     if not isinstance(chunk, str):
-        return chunk if isinstance(chunk, list) else chunk.to_pylist()  # type: ignore[no-any-return]
+        return chunk if isinstance(chunk, list) else chunk.to_pylist()
     lines = io.StringIO(chunk, newline="")
     if not is_csv:
         return map(json.loads, lines)
