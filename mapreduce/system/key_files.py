@@ -40,24 +40,30 @@ def is_key_name(name: str) -> bool:
     return _KEY_NAME.match(name) is not None
 
 
-def is_key_file(path: str) -> bool:
-    """Whether a path is a key file, or is a link to one."""
+def is_key_file(path: str, content: bytes | None = None) -> bool:
+    """Whether a path is a key file, or is a link to one. With its `content`, it is not opened."""
     target = os.path.realpath(path) if os.path.islink(path) else path
-    return any(is_key_name(os.path.basename(one)) for one in {path, target}) or holds_private_key(path)
+    if any(is_key_name(os.path.basename(one)) for one in {path, target}):
+        return True
+    return holds_private_key(path) if content is None else _is_key(path, content)
 
 
 def holds_private_key(path: str, size_bytes: int | None = None) -> bool:
     """Whether a path is a key file by its content. With `size_bytes`, it is known to be a regular file."""
     from mapreduce.system.changes.contents import read_range
 
-    sign = _MARK_AND_KEY if path.endswith(".py") else _MARK  # code that handles keys quotes their mark
     try:
         if size_bytes is None:
             status = os.stat(path)
             size_bytes = status.st_size if stat.S_ISREG(status.st_mode) else 0
-        return 0 < size_bytes <= MAX_KEY_BYTES and bool(sign.search(read_range(path, 0, size_bytes)))
+        return 0 < size_bytes <= MAX_KEY_BYTES and _is_key(path, read_range(path, 0, size_bytes))
     except OSError:  # then it cannot be sent either
         return False
+
+
+def _is_key(path: str, content: bytes) -> bool:
+    sign = _MARK_AND_KEY if path.endswith(".py") else _MARK  # code that handles keys quotes their mark
+    return len(content) <= MAX_KEY_BYTES and sign.search(content) is not None
 
 
 def warn_of_key_files(paths: Iterable[str], option: str) -> None:

@@ -37,7 +37,7 @@ def key_files_among(
         for name, path in paths.items()
         if name not in needed
         and not is_installed(path)
-        and is_key_file(path)
+        and is_key_file(path, sources.get(name))
         and not (name in sources and _may_be_imported(name, sources, pickled))
     }
 

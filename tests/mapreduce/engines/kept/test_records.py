@@ -145,7 +145,10 @@ def test_the_file_of_an_item_counts_for_the_tasks_that_get_it_from_a_cache() -> 
 def test_the_file_of_an_item_counts_for_the_tasks_that_get_it_from_a_dict() -> None:
     Path("job.py").write_text(
         "import ringreduce as rr\nHELD = {}\n"
-        "def f(path): return HELD.setdefault('first', open(path).read().strip())\n"
+        "def load(path):\n"
+        "    if path not in HELD: HELD[path] = open(path).read().strip()\n"
+        "    return HELD[path]\n"
+        "def f(path): return load(path) and load(path[:-1] + chr(97))\n"
         "with rr.session(workers=1):\n"
         "    print(*rr.items(['in/a', 'in/b'], per_task=1).map(f).keep('n').collect())"
     )

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from mapreduce.engines.running import run_job
 from mapreduce.errors import TaskFailed
 from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code import replace_job
@@ -32,9 +33,9 @@ def test_workers_unpack_the_packages_and_hide_the_variables(
         job, code, _ = finding.load(str(tmp_path / "with_block.py"), {})
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "worker"))
     try:
-        ((file, number),) = job.run(lines=["a"], code=code, on=threads, env={"NUMBER": "7"})
+        ((file, number),) = run_job(job, lines=["a"], code=code, on=threads, env={"NUMBER": "7"})
         assert (Path(file).is_relative_to(tmp_path / "worker"), number) == (True, 7)
         with pytest.raises(TaskFailed, match=r"base 10: '\*\*\*'"):
-            job.run(lines=["a"], code=code, on=threads, env={"NUMBER": "hunter2"})
+            run_job(job, lines=["a"], code=code, on=threads, env={"NUMBER": "hunter2"})
     finally:
         replace_job()

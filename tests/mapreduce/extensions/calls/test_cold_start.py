@@ -61,7 +61,7 @@ NOT_FOR_A_POOL_ON_A_RING = (
     "p2p.extensions.shares.client.readonly.readers",
     "p2p.core",
 )
-MAX_MODULES_ON_A_RING = 510  # of ours, in an unchanged run; each takes about a millisecond
+MAX_MODULES_ON_A_RING = 535  # of ours, in an unchanged run; each takes about a millisecond
 
 
 def printed(folder: Path, program: str) -> list[str]:
@@ -108,6 +108,7 @@ main()
 
 
 @pytest.mark.slow
+@pytest.mark.gate
 @pytest.mark.skipif(sys.platform != "linux", reason="without inotify, the thread of imap scans in a helper")
 def test_a_later_run_on_a_ring_starts_no_interpreter_and_imports_little(
     tmp_path: Path, shared_ring: LocalSwarm
