@@ -104,7 +104,10 @@ def test_all_pages_work_by_keyboard_on_a_small_screen_and_an_outage_is_shown(
 
 
 @pytest.mark.slow
-def test_the_first_page_begins_with_an_absent_peer_and_a_failed_job(browser: Browser) -> None:
+def test_the_first_page_begins_with_an_absent_peer_and_a_failed_job(
+    browser: Browser, tmp_path, monkeypatch
+) -> None:
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))  # other tests leave failed jobs in the local history
     with (
         LocalSwarm(3, slots=1) as swarm,
         dashboard_of(",".join(swarm.peers), "--keys", str(swarm.keys_directory)) as dashboard,
