@@ -12,7 +12,7 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-__all__ = ["ISSUED", "MERE_KEY", "SECRET_WORD", "holds_secret", "is_marked", "looks_issued"]
+__all__ = ["ISSUED", "MERE_KEY", "SECRET_WORD", "holds_secret", "is_marked", "looks_issued", "names_password"]
 
 # Stored notes depend on these three: after a change, caches would report variables as changed.
 _WORDS = r"(?:key(?:_id)?|token|secrets?|password|passwd|auth|credentials?)"
@@ -37,13 +37,18 @@ def is_marked(name: str) -> bool:
     return any(stem in lower for stem in _STEMS) and bool(re.search(rf"{_MARK}s?(?![a-z])", _words_of(name)))
 
 
+def names_password(name: str) -> bool:
+    """Whether a name ends with a word for a password."""
+    return re.search(rf"{_PASSWORD}$", _words_of(name)) is not None
+
+
 def holds_secret(name: str, value: str) -> bool:
     """Whether a variable or a parameter of this name and value is to be masked."""
     if not is_marked(name) or value.lower() in _SWITCHES:
         return False
-    words = _words_of(name)
-    if re.search(rf"{_PASSWORD}$", words):
+    if names_password(name):
         return True
+    words = _words_of(name)
     if re.search(rf"{_MARK}$", words) and not re.search(MERE_KEY, words):
         return not re.fullmatch(f"{_PATH}|{_SHORT_NUMBER}", value)
     return looks_issued(value) and "://" not in value and not re.fullmatch(_PATH, value)

@@ -21,7 +21,7 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.masks import MASK
 from mapreduce.system.optional_files import names_in
-from mapreduce.system.secret_names import holds_secret, looks_issued
+from mapreduce.system.secret_names import holds_secret, looks_issued, names_password
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice, parsed
 from mapreduce.tasks.noticing.this_machine import directory_mark, dotenv_names, host_name, value_mark
@@ -57,16 +57,19 @@ def _of_variables() -> Iterator[str]:
 
 def _may_be_guessed(name: str, value: str) -> bool:
     """A mark has 16 bits. They would help to guess a password, but not a key that a service has made."""
-    return (holds_secret(name, value) and not looks_issued(value)) or bool(re.search("://.*@", value))
+    if holds_secret(name, value):
+        return names_password(name) or not looks_issued(value) or "@" in value
+    return re.search("[:/][^:/]*@", value) is not None or ("://" in value and "@" in value)
 
 
 def _of_entries(exclusions: Exclusions) -> list[str]:
     entries = names_in(os.curdir)
     if len(entries) > MAX_ENTRIES:
         entries = [os.curdir]
-    entries = [name for name in entries if name not in _NO_DATA and not exclusions.covers(name)]
+    excluded = set(filter(exclusions.covers, entries))
+    entries = [name for name in entries if name not in _NO_DATA and name not in excluded]
     absolute = [os.path.normpath(os.path.join(current_directory(), name)) for name in entries]
-    return [*entries, *absolute, os.pardir]
+    return [*entries, *absolute, os.pardir, *(f"excluded {name}" for name in excluded)]
 
 
 def possible_lacks(lines: Iterable[str], known: bytes) -> list[str]:

@@ -51,7 +51,10 @@ def test_a_variable_with_another_value_is_doubted(kind: str, doubted, monkeypatc
     assert not doubted(Notice(kind, "SOME_NUM_THREADS", "1f"), Notice(kind, "HOME", "1f"))
 
 
-@pytest.mark.parametrize(("name", "value"), [("DB_PASSWORD", "{}"), ("DB", "mysql://me:{}@host")])
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("DB_PASSWORD", "Summer2024{}"), ("DB", "mysql://me:{}@host"), ("DB", "scott/{}@orcl")],
+)
 def test_nothing_is_told_of_a_password(name: str, value: str, monkeypatch) -> None:
     monkeypatch.setenv(name, value.format("one"))
     first = known_names()
@@ -109,3 +112,8 @@ def test_a_miss_is_doubted_behind_a_masked_value_but_not_in_the_submitters_own_f
 def test_a_new_file_at_the_projects_top_and_a_workers_own_finding_are_doubted(doubted) -> None:
     assert doubted(Notice(kinds.WROTE, f"{Path.cwd()}/new.png", "2:3@1", "another"))
     assert doubted(Notice(kinds.WARNING, "a lock", REPORTED), Notice(kinds.WARNING, "slow")) == ["a lock"]
+
+
+def test_nothing_in_an_excluded_folder_is_doubted(doubted, monkeypatch) -> None:
+    monkeypatch.setenv("RINGREDUCE_EXCLUDE", "da*")
+    assert not doubted(Notice(kinds.WROTE, f"{Path.cwd()}/data/a", "2:3@1", "another"))
