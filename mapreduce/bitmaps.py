@@ -10,19 +10,6 @@ from collections.abc import Iterable, Iterator
 from functools import reduce
 from operator import or_
 
-__all__ = [
-    "all_below",
-    "any_set",
-    "bitmap_bytes",
-    "bitmap_from",
-    "bits_of",
-    "bits_of_range",
-    "in_at_least",
-    "is_set",
-    "numbers_in",
-    "union",
-]
-
 
 def bits_of(numbers: Iterable[int]) -> int:
     """Return the bitmap of these numbers."""

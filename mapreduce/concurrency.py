@@ -22,14 +22,6 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from mapreduce.planned import PlannedStep
 
-__all__ = [
-    "dataset_stages",
-    "limit_of_maps",
-    "limit_of_reduces",
-    "lowest",
-    "shares_of_calls",
-    "shares_of_rate",
-]
 
 # So many workers give calls that compute some cores, and need little memory.
 FEW_WORKERS = 4

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-__all__ = ["equal_values"]
-
 
 def equal_values(one: Any, other: Any) -> bool:
     """Return True if two values are known to be equal."""

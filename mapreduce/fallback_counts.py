@@ -12,23 +12,6 @@ from __future__ import annotations
 
 from collections.abc import Container, Iterator, Mapping
 
-__all__ = [
-    "COMPUTED_PREFIX",
-    "FALLEN_PREFIX",
-    "FELL_BACK",
-    "MOST_ROWS",
-    "NOTHING_WORKS",
-    "REUSED_PREFIX",
-    "UNPROVEN_ROWS",
-    "counter_names",
-    "fallback_lines",
-    "fallback_warnings",
-    "fallen_rows",
-    "has_results",
-    "has_worked",
-    "why_nothing_works",
-]
-
 MOST_ROWS = 10  # so many may fall back without any sign that the function can work
 UNPROVEN_ROWS = 50  # after so many without any success, other parts of the input are tried
 NOTHING_WORKS = "no row has worked, so fallback= would hide the cause"

@@ -5,22 +5,6 @@ from __future__ import annotations
 from enum import Enum, IntEnum
 from typing import NamedTuple
 
-__all__ = [
-    "MAX_FINISHED_BYTES",
-    "MAX_GOOD_ROW_BYTES",
-    "OUTAGE_ATTEMPTS",
-    "FailedCall",
-    "Fragment",
-    "Hold",
-    "Imposed",
-    "RestRequest",
-    "Restart",
-    "TapeExtent",
-    "Trial",
-    "gets_new_process",
-    "outage_pause_s",
-]
-
 OUTAGE_ATTEMPTS = 12  # their pauses add up to two minutes
 LONGEST_OUTAGE_PAUSE_S = 15.0
 MAX_FINISHED_BYTES = 512 << 10  # of all tasks together, since one grant may have them all

@@ -26,8 +26,6 @@ from functools import partial
 from types import FrameType
 from typing import Any, TypeVar, cast
 
-__all__ = ["caller_of", "current_frames", "locals_of"]
-
 _T = TypeVar("_T")
 
 

@@ -13,22 +13,6 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager, nullco
 from functools import partial
 from typing import Any, Literal
 
-__all__ = [
-    "Constructor",
-    "InstanceCall",
-    "async_kind",
-    "built_instance",
-    "built_instances",
-    "enclosing_builds",
-    "enter_step",
-    "instance_of",
-    "is_mapper_class",
-    "leave_step",
-    "step_end",
-    "watched_build",
-    "watching_builds",
-]
-
 BuildWatcher = Callable[[Any], AbstractContextManager[list[Any]]]
 
 _instances: dict[Any, Any] = {}

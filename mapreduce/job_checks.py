@@ -13,8 +13,6 @@ from mapreduce.job import ARROW, BATCH_KINDS, PARTITION, STEP_NAME, TotalOrder, 
 from mapreduce.needs import amounts_of
 from mapreduce.planned import PlannedStep
 
-__all__ = ["check_limits", "check_mapper", "check_step", "reads_pairs", "takes_pairs"]
-
 
 def _is_number(value: Any) -> bool:
     return isinstance(value, int) and not isinstance(value, bool)

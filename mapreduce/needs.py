@@ -17,23 +17,6 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from mapreduce.sizes import parse_size
 
-__all__ = [
-    "CPU",
-    "DEVICES_VARIABLE",
-    "GPU",
-    "MAX_NAMES",
-    "MEMORY",
-    "OWN_DEVICES_VARIABLE",
-    "Amounts",
-    "amounts_of",
-    "amounts_text",
-    "device_variables",
-    "most_at_once",
-    "parse_amounts",
-    "shortfall",
-    "slots_taken",
-]
-
 CPU = "cpu"
 GPU = "gpu"
 MEMORY = "memory"

@@ -8,8 +8,6 @@ from typing import Any
 
 from mapreduce.plan import Split
 
-__all__ = ["Items", "OwnInputs", "Window"]
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Items:

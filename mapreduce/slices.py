@@ -15,8 +15,6 @@ from mapreduce.errors import InputError
 from mapreduce.job import TotalOrder
 from mapreduce.plan import Split
 
-__all__ = ["KeyRanges", "Layout", "Slice", "SplitsChanged", "Unit", "sliced_splits"]
-
 Unit = Literal["bytes", "files", "records", "batches", "rows"]
 
 

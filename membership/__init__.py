@@ -8,9 +8,10 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
+    from membership.bounds import NodeId
     from membership.swim.config import LAN, LOCAL, WAN, SwimConfig
     from membership.swim.swim import Swim
-    from membership.view import Member, NodeId, Status, View
+    from membership.view import Member, Status, View
 
 __all__ = ["LAN", "LOCAL", "WAN", "Member", "NodeId", "Status", "Swim", "SwimConfig", "View"]
 

@@ -13,24 +13,6 @@ from typing import Annotated, Final, NewType, TypeVar
 
 from msgspec import Meta
 
-__all__ = [
-    "MAX_PAGED_BYTES",
-    "PAGE_BREAK",
-    "Address",
-    "DiskId",
-    "Few",
-    "Finite",
-    "Key",
-    "Many",
-    "MaybeNode",
-    "MemberId",
-    "Most",
-    "NodeId",
-    "Paged",
-    "Text",
-    "UInt",
-]
-
 T = TypeVar("T")
 
 NodeId = NewType("NodeId", str)

@@ -8,19 +8,6 @@ from __future__ import annotations
 
 from typing import Any
 
-__all__ = [
-    "DamagedVote",
-    "EmptyRing",
-    "InvalidConfig",
-    "InvalidGroup",
-    "InvalidMember",
-    "MembershipError",
-    "SwimStopped",
-    "TooManyProposals",
-    "UnknownRegister",
-    "check_config",
-]
-
 
 class MembershipError(Exception):
     """Base of every error of this package."""

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:  # an embedded run needs only `RELEASE`
     from membership.view import Member
 
-__all__ = ["LEVEL", "RELEASE", "level_of", "release_of", "said_of_us"]
 
 RELEASE: Final = "0.15.0"
 LEVEL: Final = 34

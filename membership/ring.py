@@ -28,19 +28,9 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator
 from itertools import chain, count
 
+from membership.bounds import NodeId
 from membership.errors import EmptyRing
-from membership.ring_types import (
-    CIRCLE,
-    MAX_WEIGHT,
-    Placeable,
-    RingPeer,
-    key_position,
-    peer_positions,
-    zone_of,
-)
-from membership.view import NodeId
-
-__all__ = ["MAX_WEIGHT", "Placeable", "Ring", "RingPeer"]
+from membership.ring_types import CIRCLE, Placeable, RingPeer, key_position, peer_positions, zone_of
 
 
 class Ring:

@@ -26,11 +26,9 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_types import RingPeer, key_position, key_priority, zone_of
-from membership.view import NodeId
-
-__all__ = ["assign"]
 
 _Bounds = tuple[dict[NodeId, int], dict[NodeId, int]]
 """The load that each peer gets first, and the most that it gets."""

@@ -13,18 +13,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from membership.view import MAX_WEIGHT, NodeId
-
-__all__ = [
-    "CIRCLE",
-    "MAX_WEIGHT",
-    "Placeable",
-    "RingPeer",
-    "key_position",
-    "key_priority",
-    "peer_positions",
-    "zone_of",
-]
+from membership.bounds import NodeId
+from membership.view import MAX_WEIGHT
 
 POINTS_PER_WEIGHT = 64
 CIRCLE = 1 << 64

@@ -29,8 +29,6 @@ from msgspec import Meta, Struct
 
 from membership.bounds import Address, MemberId, NodeId, UInt
 
-__all__ = ["BULK_PORT_META", "MAX_WEIGHT", "Member", "NodeId", "Status", "View", "supersedes"]
-
 BULK_PORT_META = "bulk"  # in a member's meta: the port of its inbox for data, at the same host
 MAX_WEIGHT = 1000.0  # 64,000 positions on the ring; more would cost every peer too much memory
 

@@ -14,7 +14,9 @@ import sys
 TYPE_CHECKING = False  # of `typing`, which takes longer to import than all that is here
 if TYPE_CHECKING:
     from p2p.client.drain import DrainFailed
-    from p2p.client.files import FileExists, FileLost, FileUnknown
+    from p2p.client.file_lookups import FileUnknown
+    from p2p.client.file_reading import FileLost
+    from p2p.client.files import FileExists
     from p2p.client.job_client import JobUnknown
     from p2p.client.jobs import JobEvent, JobHandle, JobTimeout, QuorumMissing
     from p2p.client.local_peers import PeerStartFailed

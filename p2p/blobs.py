@@ -17,25 +17,8 @@ from hashlib import sha256
 
 from msgspec import Struct
 
-from p2p.blocks import (
-    BLOB_MARK,
-    MAX_BLOCKS,
-    UNIQUE_DIGITS,
-    Layout,
-    RingPath,
-    block_bytes_for,
-    run_blocks_for,
-)
-
-__all__ = [
-    "CACHE_BYTES",
-    "Extent",
-    "consists_of",
-    "family_of",
-    "is_blob",
-    "large_blob",
-    "small_blob",
-]
+from p2p.blocks import BLOB_MARK, UNIQUE_DIGITS, Layout, RingPath, block_bytes_for, run_blocks_for
+from p2p.bounds import MAX_BLOCKS
 
 EARLIER_MARK = "b10bb10b"  # of releases up to 0.7.0
 SEED_DIGITS = 4

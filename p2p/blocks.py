@@ -36,38 +36,10 @@ from functools import lru_cache
 from itertools import tee
 
 from mapreduce.engines.protocol.claims import homes
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_types import key_position, zone_of
-from membership.view import NodeId
 from p2p.bounds import MAX_BLOCKS
-
-__all__ = [
-    "AFTER",
-    "AFTER_BYTES",
-    "BEFORE",
-    "BLOB_MARK",
-    "BLOCK_BYTES",
-    "DIGEST_BYTES",
-    "MAX_BLOCKS",
-    "PART_MARK",
-    "PUT_MARK",
-    "RING",
-    "RUN_BYTES",
-    "UNIQUE_DIGITS",
-    "Layout",
-    "NoRoom",
-    "RingPath",
-    "attempt_of",
-    "block_bytes_for",
-    "block_count",
-    "block_key",
-    "block_of",
-    "is_file_id",
-    "run_blocks_for",
-    "run_key",
-    "single_targets",
-    "targets",
-]
 
 RING = "ring:"
 RUN_BYTES = 32 << 20  # a default split

@@ -9,27 +9,6 @@ from msgspec import Meta
 
 from membership.bounds import Few
 
-__all__ = [
-    "CHUNK_BYTES",
-    "MAX_BLOCKS",
-    "MAX_NAME_CHARS",
-    "MAX_PATH_BYTES",
-    "Addresses",
-    "AnyStage",
-    "BlockBits",
-    "BlockCount",
-    "Chunk",
-    "CountOrNone",
-    "FileId",
-    "FileName",
-    "Paths",
-    "Recent",
-    "Replicas",
-    "State",
-    "Version",
-]
-
-
 CHUNK_BYTES = 512 << 10
 MAX_BLOCKS = 16_384
 MAX_NAME_CHARS = 512

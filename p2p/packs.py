@@ -43,17 +43,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-__all__ = [
-    "MAX_PACKED_FILES",
-    "by_pack",
-    "index_of",
-    "is_pack",
-    "is_packed",
-    "new_pack",
-    "pack_of",
-    "packed_id",
-]
-
 MAX_PACKED_FILES: Final = 250
 
 _MARK: Final = "9ac4edf11e"  # long, since the ids of early releases and of removals are random throughout

@@ -12,15 +12,6 @@ from enum import StrEnum
 
 from mapreduce.errors import Cause
 
-__all__ = [
-    "BUSY_TEXTS",
-    "LOST",
-    "Condition",
-    "FileReason",
-    "SubmitReason",
-    "restart_advice",
-]
-
 # Why a peer answers BUSY to a submission.
 BUSY_TEXTS = {
     Cause.INSTALLING: "the job's packages are being installed",

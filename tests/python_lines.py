@@ -11,8 +11,6 @@ from typing import Any
 
 import mapreduce
 
-__all__ = ["lines_run", "outgrowing"]
-
 PRODUCT = str(Path(mapreduce.__file__).parent)
 
 

@@ -18,8 +18,6 @@ from math import ceil
 
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
 
-__all__ = ["MARGIN", "JobSize", "StepSize", "assumed_parts_bytes", "assumed_step"]
-
 MARGIN = 1.25  # for uneven partitions, blocks that tasks fetch, and the files of running tasks
 SHUFFLE_GROWTH = 1.2  # a shuffle has keys beside its rows
 # Parts are stored plain, and runs compressed. A shuffle that is smaller still has been filtered or combined.

@@ -42,8 +42,6 @@ if TYPE_CHECKING:
 
     Tell = Callable[[str], None]
 
-__all__ = ["Engine", "OtherCluster", "Ring", "RunsJobs", "ThisMachine", "engine_for", "workers_of_cluster"]
-
 
 class Engine(ABC):
     """The interface of everything that runs jobs.
@@ -237,7 +235,7 @@ class _OfUser(Engine):
     outlives_client = True
 
     def __init__(self, runner: RunsJobs) -> None:
-        from mapreduce.packing.specs.bounds import MAX_STEPS
+        from mapreduce.plan import MAX_STEPS
 
         self._runner = runner
         self.max_steps = MAX_STEPS

@@ -14,8 +14,6 @@ import dis
 import sys
 from types import FrameType
 
-__all__ = ["exit_code_at"]
-
 _CONSTANTS = ("LOAD_CONST", "LOAD_SMALL_INT")
 
 

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from mapreduce.records.outputs.staging import StagedPart
     from mapreduce.reports.report.result import Result
 
-__all__ = ["FinishingJobs"]
 
 MAX_TASKS = 4096
 _INHERITED = ("env", "send_imports", "on_message", "priority", "history")

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.planned import PlannedJob
     from mapreduce.reports.traces.trace import AttemptRecord, JobTrace
 
-__all__ = ["name_lost_calls"]
 
 SLOW_ROW_S = 1e-3
 LEAST_S = 0.5  # a shorter step may only have started its workers

@@ -26,16 +26,6 @@ from mapreduce.planned import PlannedJob, PlannedStep
 if TYPE_CHECKING:
     from mapreduce.tasks.state.state_reports import StateFound
 
-__all__ = [
-    "DELIVERED",
-    "NOT_GATHERED",
-    "REPEATS_EFFECTS",
-    "RERUN_LINE",
-    "checked_state",
-    "refusal",
-    "run_in_order",
-    "why_only_once",
-]
 
 T = TypeVar("T")
 
@@ -110,7 +100,8 @@ def why_only_once(job: PlannedJob, found: StateFound) -> str:
     The task has watched its own stage, so there only the code that shows an effect counts. Of the stages
     before it nothing was seen, so they must be known to have none.
     """
-    from mapreduce.packing.user_code.state.side_effects import Effects, effects_of
+    from mapreduce.packing.user_code.state.known_effects import Effects
+    from mapreduce.packing.user_code.state.side_effects import effects_of
     from mapreduce.tasks.state.watched_functions import functions_of, stages_of_job
 
     order = execution_order(job.steps)

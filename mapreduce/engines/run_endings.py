@@ -42,8 +42,6 @@ from mapreduce.system.masks import Mask
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.tasks.attempts.error_lines import error_line
 
-__all__ = ["amend", "amend_latest", "note_end", "note_launch", "note_trace", "stored_traces"]
-
 Store = Callable[[Amendment], None]
 
 MAX_REMEMBERED = 64  # jobs; threads may run so many at a time

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from mapreduce.planned import PlannedJob
     from mapreduce.reports.report.result import Result
 
-__all__ = ["run_job"]
-
 
 def run_job(
     job: PlannedJob, inputs: FilePath | Sequence[FilePath] = (), /, **options: Unpack[RunOptions]

@@ -22,8 +22,6 @@ if TYPE_CHECKING:
     from mapreduce.records.inputs.split_planning import Reader
     from mapreduce.reports.report.result import Result
 
-__all__ = ["Job"]
-
 
 class Job(PlannedJob):
     """A MapReduce job: one step given by its functions, or a graph of named steps.

@@ -14,8 +14,6 @@ from collections.abc import Collection, Mapping
 from mapreduce.records.columns.layouts import RUNS_AGAIN, add_layout
 from mapreduce.records.columns.plain_rows import Names
 
-__all__ = ["count_layout", "optional_columns"]
-
 _SUFFIX = "_right"
 
 

@@ -16,8 +16,6 @@ from pyarrow import types
 
 from mapreduce.records.columns.arrays import array_of, contiguous, dtype_of, is_valid, numbers
 
-__all__ = ["equals_in"]
-
 
 def equals_in(kind: pa.DataType, column: Any) -> pa.Array:
     """Return for each number the one of this type that equals it exactly, or null if there is none."""

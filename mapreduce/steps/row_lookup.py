@@ -26,12 +26,11 @@ from mapreduce.records.columns.plain_rows import (
     missing_column,
 )
 from mapreduce.records.readers.rows import Row as CsvRow
-from mapreduce.records.values.keeping import ATOMS, own_record
+from mapreduce.records.values.keeping import own_record
 from mapreduce.records.values.keys import normal_key, unambiguous
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.steps.operations import RIGHT, Join
 from mapreduce.steps.plain import type_names
-
-__all__ = ["RowLookup", "of_job"]
 
 MAX_LAYOUTS = 1024
 REMEDY = "the reader's types= or in a mapper"

@@ -16,7 +16,6 @@ from mapreduce.records.values.keys import Pair
 if TYPE_CHECKING:
     from mapreduce.records.compiled.interface import Core, Pure
 
-__all__ = ["PurePairs", "pairs_in_turns"]
 
 MAX_TURN_ROWS = 4096
 

@@ -12,8 +12,6 @@ from collections.abc import Iterator
 
 from mapreduce.context import task
 
-__all__ = ["SpilledBlocks"]
-
 _HEAD = struct.Struct("<BQ")
 
 

@@ -49,7 +49,6 @@ from mapreduce.steps.row_lookup import RowLookup, of_job
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = ["BroadcastJoin", "fits_columns", "join_of_steps", "write_side_file"]
 
 Columns = str | Sequence[str]
 T = TypeVar("T")

@@ -15,16 +15,6 @@ from contextlib import suppress
 from types import FunctionType
 from typing import Any
 
-__all__ = [
-    "LAZY_ATTRIBUTES",
-    "annotations_of",
-    "is_alias",
-    "is_annotate_function",
-    "is_type_parameter",
-    "lazy_parts",
-    "signature_of",
-]
-
 _ARE_LAZY = "__annotate__" in vars(FunctionType)
 
 LAZY_ATTRIBUTES = frozenset(

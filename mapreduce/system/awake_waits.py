@@ -15,8 +15,6 @@ import time
 from collections.abc import Callable
 from math import inf
 
-__all__ = ["LOOK_FOR_SIGNALS_S", "wait_awake"]
-
 LOOK_FOR_SIGNALS_S = 0.5
 
 

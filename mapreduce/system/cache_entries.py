@@ -18,8 +18,6 @@ from io import FileIO
 
 from xxhash import xxh3_64_digest
 
-__all__ = ["read_entry", "trim_entries", "write_entry"]
-
 _CHECKSUM_BYTES = 8
 
 

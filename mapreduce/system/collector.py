@@ -10,8 +10,6 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-__all__ = ["many_lasting_objects", "many_rows", "no_collections"]
-
 MANY_OBJECTS = 5_000  # the collector searches fewer within a millisecond
 
 _is_search_due = False  # `many_rows` has moved objects past the collector

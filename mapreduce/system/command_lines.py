@@ -11,8 +11,6 @@ from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-__all__ = ["MAX_TEXT_CHARS", "Command", "commands_in", "variables_in"]
-
 MAX_TEXT_CHARS = 10_000  # `shlex` is slow
 MAX_WORDS = 200
 _SHELLS = ("sh", "bash", "dash", "zsh")

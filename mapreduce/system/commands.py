@@ -9,8 +9,6 @@ import subprocess
 from collections.abc import Sequence
 from typing import Any
 
-__all__ = ["captured"]
-
 
 def captured(command: Sequence[str], limit_s: float, **options: Any) -> subprocess.CompletedProcess[bytes]:
     """Run a command without input, whatever its exit code; raises `OSError` or `TimeoutExpired`."""

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from mapreduce.system.kernel_figures import SCHEDULING, figures_in
 
-__all__ = ["ran_and_waited_s"]
-
 
 def ran_and_waited_s(thread_id: int = 0) -> tuple[float, float]:
     """Return the thread's time on a core, and in the queue for one; zeros if the system does not say.

@@ -6,8 +6,6 @@ reading a file in the script does not change what a kept step depends on.
 
 from __future__ import annotations
 
-__all__ = ["DEFAULT_LIMIT", "programs_limit", "raise_limit"]
-
 DEFAULT_LIMIT = 128 << 10
 
 

@@ -52,24 +52,6 @@ from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "Difference",
-    "catching",
-    "command_for",
-    "has_stand_in",
-    "is_of_this_run",
-    "note_stand_in",
-    "pass_on",
-    "project",
-    "reason_to_stay",
-    "refusing",
-    "report",
-    "report_early",
-    "report_prevented",
-    "trial",
-    "value_in_workers",
-]
-
 MAX_FINDINGS_SHOWN = 3
 # The marks of the warnings that stand for a worker's `report` and `report_prevented`.
 REPORTED = "difference"

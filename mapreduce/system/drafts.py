@@ -14,8 +14,6 @@ import zlib
 from contextlib import suppress
 from functools import lru_cache
 
-__all__ = ["draft_in"]
-
 
 def draft_in(folder: str, command: str) -> str:
     """Return a new path in a folder. The first call removes the drafts that `command` has left there."""

@@ -15,8 +15,6 @@ import threading
 import time
 from typing import Final
 
-__all__ = ["sync", "sync_directory", "waited_s", "write_durably"]
-
 FULL_SYNC: Final[int | None] = getattr(fcntl, "F_FULLFSYNC", None)
 _NOT_KNOWN: Final = (errno.EINVAL, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS)
 

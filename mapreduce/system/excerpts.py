@@ -6,8 +6,6 @@ kept is cut, with a notice of its own.
 
 from __future__ import annotations
 
-__all__ = ["LEFT_OUT", "Excerpt", "WholeLines", "has_notice", "last_drawn"]
-
 LEFT_OUT = "(more was printed than is shown: "
 CUT = b" (this line is long and goes on)"
 CUT_BEFORE = b"(the end of a long line) "

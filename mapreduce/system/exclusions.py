@@ -23,8 +23,6 @@ from mapreduce.system.plain_text import some_of
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Exclusions", "hold_exclusions", "how_to_exclude", "warn_of_excluded", "without_excluded"]
-
 _held_projects: set[str] = set()
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["set_exit_code"]
-
 
 def set_exit_code(code: int) -> None:
     """Have the C library call `_exit(code)` after Python has ended.

@@ -21,18 +21,6 @@ from collections.abc import Iterator
 from functools import cache
 from typing import Any, Final, Protocol, TypeVar, cast
 
-__all__ = [
-    "VARIABLE",
-    "Hook",
-    "around",
-    "before_reporting",
-    "before_sending",
-    "failpoint",
-    "interruptible",
-    "on_hearing",
-    "runs_again",
-]
-
 VARIABLE: Final = "RINGREDUCE_HOOK"
 TransportT = TypeVar("TransportT")
 

@@ -15,8 +15,6 @@ import time
 import warnings
 from contextlib import suppress
 
-__all__ = ["is_fork_warning_noticed", "wait_for_ending_threads"]
-
 EXIT_LIMIT_S = 0.2  # threads of other libraries may stay
 _TEXT = "This process (pid={}) is multi-threaded, use of fork() may lead to deadlocks in the child."
 

@@ -17,8 +17,6 @@ from types import FrameType, ModuleType
 from mapreduce.system.masks import MOST_CHARS
 from mapreduce.system.secret_names import MERE_KEY, holds_secret, is_marked, looks_issued
 
-__all__ = ["secrets_at"]
-
 MOST_ERRORS = 8  # of a chain
 MOST_FRAMES = 64  # of each error
 MOST_ENTRIES = 64  # of a dict, which may be a large table

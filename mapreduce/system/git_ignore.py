@@ -8,8 +8,6 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-__all__ = ["hide_from_git"]
-
 
 def hide_from_git(folder: str) -> None:
     """Give an existing folder a `.gitignore`, unless it has one.

@@ -14,8 +14,6 @@ from datetime import UTC
 from math import isfinite
 from typing import Any, NamedTuple
 
-__all__ = ["UNAUTHORIZED", "UNPAID", "HttpError", "http_error_in"]
-
 UNAUTHORIZED, UNPAID, FORBIDDEN, TIMEOUT, TOO_LARGE, TOO_MANY = 401, 402, 403, 408, 413, 429
 BAD_GATEWAY, UNAVAILABLE, OVERLOADED = 502, 503, 529
 MAX_BODY_BYTES = 65_536

@@ -12,8 +12,6 @@ from importlib.machinery import ModuleSpec
 from types import ModuleType
 from typing import Any
 
-__all__ = ["after_import", "around_imports"]
-
 Hook = Callable[[ModuleType], None]
 Enclosure = Callable[[], AbstractContextManager[None]]
 

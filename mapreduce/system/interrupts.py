@@ -23,7 +23,6 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from types import FrameType
 
-__all__ = ["INTERRUPTED", "Interruption", "end_at_once", "end_undisturbed", "wait_for_exec"]
 
 INTERRUPTED = 130
 # After the first interruption the job is being wound up, in a bounded time; an impatient second Ctrl-C

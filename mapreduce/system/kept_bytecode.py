@@ -25,8 +25,6 @@ from xxhash import xxh3_128
 
 from mapreduce.system.cache_entries import read_entry, trim_entries, write_entry
 
-__all__ = ["KeptCodeLoader", "finder_with", "keep_bytecode"]
-
 SHARDS = 64
 MAX_SHARD_FILES = 256
 MAX_SHARD_BYTES = 4 << 20

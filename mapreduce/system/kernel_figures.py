@@ -12,8 +12,6 @@ import os
 from contextlib import suppress
 from threading import get_native_id
 
-__all__ = ["MEMORY", "SCHEDULING", "figures_in", "keep_figures_open", "resident_bytes"]
-
 MEMORY = "/proc/self/statm"
 SCHEDULING = "/proc/thread-self/schedstat"
 MAX_BYTES = 256

@@ -15,8 +15,6 @@ from mapreduce.system.key_files import MAX_KEY_BYTES, is_key_name
 from mapreduce.system.masks import MOST_ITEMS, secrets_among
 from mapreduce.system.sharing.paths import SharedPaths, split_pattern
 
-__all__ = ["secrets_in", "secrets_in_file", "shared_secrets"]
-
 _SETTING = r"""\b([\w-]{1,64})["']?[ \t]*[:=][ \t]*(?:"([^"]*)"|'([^']*)'|([^\s{\[]\S*))"""
 
 

@@ -17,15 +17,6 @@ from fnmatch import translate
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "HELD_BACK_FILE",
-    "KEY_ENDINGS",
-    "holds_private_key",
-    "is_key_file",
-    "is_key_name",
-    "warn_of_key_files",
-]
-
 HELD_BACK_FILE = ".ringreduce-held-back"  # among a job's files, it names the key files of their packages
 KEY_ENDINGS = (".key", ".pem")  # certificates have these too, so the content decides
 MAX_KEY_BYTES = 32 << 10  # room for the longest key and its certificates

@@ -13,8 +13,6 @@ from functools import update_wrapper
 from types import BuiltinFunctionType
 from typing import Any
 
-__all__ = ["LikeBuiltIn"]
-
 
 class LikeBuiltIn:
     """Passes for the function that it wraps, except with `type` and `is`. A subclass extends `__call__`."""

@@ -14,8 +14,6 @@ import sys
 from contextlib import suppress
 from typing import TextIO
 
-__all__ = ["restore", "say", "start_line", "watch", "write"]
-
 
 class _NotingWrite:
     """The `write` of a watched file. It needs no global, since files are flushed while Python ends."""

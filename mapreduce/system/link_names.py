@@ -11,8 +11,6 @@ from __future__ import annotations
 import os
 from typing import Final
 
-__all__ = ["LINK", "file_of", "link_to", "without_target"]
-
 LINK: Final = ".link"
 
 

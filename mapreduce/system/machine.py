@@ -36,18 +36,6 @@ from typing import Final, NamedTuple
 from mapreduce.system.mount_table import mounts
 from mapreduce.system.optional_files import bytes_in
 
-__all__ = [
-    "MIN_MEMORY_BYTES",
-    "Room",
-    "available_memory_bytes",
-    "current_directory",
-    "raise_descriptor_limit",
-    "reuse_large_buffers",
-    "room_for_tasks",
-    "usable_cores",
-    "warn_if_memory_is_not_enforced",
-]
-
 MAX_DESCRIPTORS = 65_536
 MIN_MEMORY_BYTES: Final = 256 << 20
 """With less a task cannot do anything."""

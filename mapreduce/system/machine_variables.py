@@ -13,8 +13,6 @@ from collections.abc import Container
 from enum import Flag, auto
 from functools import lru_cache
 
-__all__ = ["PEERS_OWN", "Exempt", "is_exempt", "is_peers_own"]
-
 PEERS_OWN = "RINGREDUCE_PEERS_OWN_"
 
 

@@ -26,8 +26,6 @@ from typing import Any
 
 from mapreduce.system.secret_names import holds_secret, is_marked, looks_issued
 
-__all__ = ["MASK", "Mask", "secrets_among", "without_credentials"]
-
 MASK = "***"
 LEAST_CHARS = 4  # shorter values would match everywhere
 PIECE_CHARS = 12

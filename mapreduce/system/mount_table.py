@@ -12,8 +12,6 @@ from typing import NamedTuple
 
 from mapreduce.system.optional_files import bytes_in
 
-__all__ = ["ALWAYS_CURRENT", "TABLE", "Mount", "mount_of", "mounts"]
-
 TABLE = "/proc/self/mountinfo"
 ALWAYS_CURRENT = ("ext", "xfs", "btrfs", "zfs", "f2fs", "overlay")
 """How the kinds of local disks begin. Elsewhere `stat` may come from a cache."""

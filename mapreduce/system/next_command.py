@@ -19,22 +19,6 @@ from typing import NamedTuple, TypeVar
 from mapreduce.system.machine import current_directory
 from mapreduce.system.plain_text import is_plain
 
-__all__ = [
-    "PYTHON_OPTION",
-    "Options",
-    "adopt",
-    "advised_by",
-    "advising",
-    "arguments_for",
-    "command_of",
-    "command_with",
-    "ending_with",
-    "is_shared_already",
-    "remember",
-    "remember_install",
-    "without_ring",
-]
-
 MAX_COMMAND_CHARS = 2_000  # a shell's pattern may have become thousands of arguments
 # One word of Python's own options: flags, and perhaps a last one that takes a value.
 PYTHON_OPTION = re.compile(r"-(?P<flags>[^-cmWX]*)(?:(?P<last>[cmWX])(?P<value>.*))?", re.DOTALL)

@@ -8,8 +8,6 @@ from __future__ import annotations
 import os
 from contextlib import suppress
 
-__all__ = ["bytes_in", "cache_directory", "names_in", "read_in", "state_directory"]
-
 
 def cache_directory() -> str:
     """Return ringreduce's folder in this user's cache directory."""

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import os
 
-__all__ = ["MAPREDUCE_FOLDER", "OUR_ROOT"]
-
 OUR_ROOT = os.path.abspath(f"{__file__}/../../..")
 """The folder that holds our packages."""
 MAPREDUCE_FOLDER = os.path.join(OUR_ROOT, "mapreduce", "")

@@ -28,8 +28,6 @@ from mapreduce.system import durable
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.whole_files import renamed, write_bytes
 
-__all__ = ["sync_output", "sync_stream", "write_synced"]
-
 MAX_THREADS = 16
 PATHS_PER_THREAD = 8
 MANY_PATHS = 128

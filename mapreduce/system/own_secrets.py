@@ -17,8 +17,6 @@ from mapreduce.system.frame_secrets import secrets_at
 from mapreduce.system.masks import MOST_CHARS, MOST_ITEMS, Mask, secrets_among
 from mapreduce.system.secret_names import holds_secret, looks_issued
 
-__all__ = ["hidden", "hiding", "note_secrets", "own_mask", "own_secrets"]
-
 _SCRIPTS = ("__main__", "__ringreduce_job__")
 
 _blocks_of_hiding: list[tuple[tuple[str, ...], tuple[str, ...]]] = []

@@ -17,8 +17,6 @@ from itertools import islice
 from types import FunctionType, MethodType
 from typing import Any, NamedTuple
 
-__all__ = ["Spelling", "folder_of", "is_spelt_as_path", "lacks_folder", "paths_in"]
-
 MAX_VALUES = 5_000
 MAX_ITEMS = 200  # of one collection
 MAX_PATH_CHARS = 1_000

@@ -10,8 +10,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-__all__ = ["learn", "name_of", "named", "without_peers"]
-
 SHORT_ID_CHARS = 8
 MAX_NAMES = 10_000  # beyond so many, all are forgotten; those in use are soon learnt again
 # Not as a part of a path or of a longer word.

@@ -12,19 +12,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-__all__ = [
-    "coloured_lines",
-    "counted",
-    "is_plain",
-    "job_list",
-    "left_text",
-    "plain",
-    "plain_lines",
-    "seconds_text",
-    "size_text",
-    "some_of",
-]
-
 # Controls, half surrogate pairs, line and paragraph separators; then what takes no room or turns the
 # direction.
 _ACTIVE = (

@@ -36,8 +36,6 @@ from typing import Any, Generic, TypeVar
 from mapreduce.system.fork_warning import is_fork_warning_noticed, wait_for_ending_threads
 from mapreduce.system.resting_threads import RestingThread
 
-__all__ = ["IDLE_S", "Reserve", "empty_reserves", "is_process_ending"]
-
 Thing = TypeVar("Thing")
 
 IDLE_S = 60.0

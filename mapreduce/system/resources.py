@@ -16,8 +16,6 @@ from mapreduce.needs import CPU, DEVICES_VARIABLE, GPU, MEMORY, Amounts, parse_a
 from mapreduce.system.commands import captured
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Resources", "find_gpus", "find_resources"]
-
 MAX_GPUS = 1_024
 NVIDIA_SMI_LIMIT_S = 10.0
 MAX_COMPLAINT_CHARS = 300

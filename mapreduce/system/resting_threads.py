@@ -17,8 +17,6 @@ import threading
 from collections.abc import Callable
 from typing import Any
 
-__all__ = ["RestingThread"]
-
 _threading: Any = threading
 
 

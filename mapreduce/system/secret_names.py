@@ -12,8 +12,6 @@ from __future__ import annotations
 import re
 from functools import lru_cache
 
-__all__ = ["ISSUED", "MERE_KEY", "SECRET_WORD", "holds_secret", "is_marked", "looks_issued", "names_password"]
-
 # Stored notes depend on these three: after a change, caches would report variables as changed.
 _WORDS = r"(?:key(?:_id)?|token|secrets?|password|passwd|auth|credentials?)"
 SECRET_WORD = rf"(?:api[-_]?|(?<![a-z])){_WORDS}"

@@ -11,7 +11,6 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import Final
 
-__all__ = ["SECRET_VARIABLES", "without_secrets"]
 
 SECRET_VARIABLES: Final = frozenset(
     {"RINGREDUCE_TOKEN", "RINGREDUCE_ACCESS_TOKEN_FILE", "RINGREDUCE_METRICS_TOKEN_FILE"}

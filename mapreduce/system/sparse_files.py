@@ -13,8 +13,6 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cache
 
-__all__ = ["Span", "hole_block_bytes", "holes_in", "punch_holes"]
-
 Span = tuple[int, int]
 """The start and the end of a range of bytes."""
 

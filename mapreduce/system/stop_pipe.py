@@ -14,8 +14,6 @@ from enum import Enum
 
 from mapreduce.system.whole_files import discard
 
-__all__ = ["Stop", "StopPipe", "ask_to_stop", "is_listening"]
-
 _NAME = "stop"
 
 

@@ -18,8 +18,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import TextIO
 
-__all__ = ["ERASE_REST", "footer_hidden", "footer_text", "remove_footer", "show_footer", "write"]
-
 # The reader of a pipe, such as `grep`, may pass our text on to the terminal a moment later.
 PIPE_PAUSE_S = 0.5
 _DOWN = "\x1bD"  # unlike a line break, it keeps the column

@@ -12,8 +12,6 @@ from __future__ import annotations
 from queue import Empty, SimpleQueue
 from typing import TypeVar
 
-__all__ = ["next_within"]
-
 T = TypeVar("T")
 
 

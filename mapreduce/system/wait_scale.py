@@ -5,8 +5,6 @@ Shell: reads the environment.
 
 import os
 
-__all__ = ["scaled"]
-
 
 def scaled(wait_s: float) -> float:
     """Return how long to wait instead."""

@@ -13,17 +13,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import BinaryIO
 
-__all__ = [
-    "create_private",
-    "discard",
-    "entries_below",
-    "link_or_move",
-    "private_opener",
-    "read_bytes",
-    "renamed",
-    "write_bytes",
-]
-
 
 def read_bytes(path: str) -> bytes:
     """Return the content of a file; raises `OSError`."""

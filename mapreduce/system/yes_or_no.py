@@ -21,8 +21,6 @@ from mapreduce.system.line_starts import start_line
 from mapreduce.system.plain_text import plain
 from mapreduce.system.terminal import footer_hidden
 
-__all__ = ["ANSWER_S", "can_ask", "is_person_there", "is_yes"]
-
 ANSWER_S = 30.0
 POLL_S = 0.2
 MAX_ANSWER_BYTES = 4096  # a terminal's longest line

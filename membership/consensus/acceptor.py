@@ -43,6 +43,8 @@ from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import assert_never
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import RegisterEffect, Save, SendTo
 from membership.consensus.messages import (
@@ -57,11 +59,8 @@ from membership.consensus.messages import (
     Request,
     Unborn,
 )
-from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Group, GroupPlace, Record
+from membership.consensus.register import NO_BALLOT, Ballot, Group, GroupPlace, Record
 from membership.consensus.vote_format import Vote, decode_vote, encode_vote
-from membership.view import NodeId
-
-__all__ = ["Acceptor", "Vote", "decode_vote", "encode_vote"]
 
 
 class Acceptor:

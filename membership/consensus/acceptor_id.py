@@ -9,8 +9,6 @@ from msgspec import Struct
 
 from membership.bounds import DiskId, MaybeNode
 
-__all__ = ["AcceptorId"]
-
 
 class AcceptorId(Struct, frozen=True, order=True, array_like=True):
     """A node together with the disk that stores its promises.

@@ -15,8 +15,6 @@ from membership.consensus.config import RegisterConfig
 from membership.consensus.register import Change, Record
 from membership.errors import TooManyProposals
 
-__all__ = ["Changes", "Oversized"]
-
 
 @dataclass(frozen=True, slots=True)
 class Oversized:

@@ -19,8 +19,6 @@ from dataclasses import dataclass
 
 from membership.errors import check_config
 
-__all__ = ["LAN_REGISTER", "LOCAL_REGISTER", "RegisterConfig"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RegisterConfig:

@@ -24,27 +24,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.messages import RegisterMessage
-from membership.consensus.register import AcceptorId, Ballot, Fence, Group, Record
-from membership.view import NodeId
-
-__all__ = [
-    "Abandoned",
-    "Committed",
-    "Founded",
-    "GroupChanged",
-    "LeaderHeard",
-    "Leads",
-    "Outbid",
-    "QuorumLost",
-    "QuorumRegained",
-    "Refused",
-    "RegisterEffect",
-    "RegisterEvent",
-    "Report",
-    "Save",
-    "SendTo",
-]
+from membership.consensus.register import Ballot, Fence, Group, Record
 
 
 class SendTo(Struct, frozen=True):

@@ -55,13 +55,12 @@ from typing import assert_never
 
 from msgspec import Struct
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import LeaderHeard, RegisterEffect, Report, SendTo
 from membership.consensus.messages import AskHearing, ElectionMessage, Hearing, Heartbeat
-from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Fence, GroupPlace, majority
-from membership.view import NodeId
-
-__all__ = ["Election", "ElectionEffect", "Phase", "Stand", "StepDown"]
+from membership.consensus.register import NO_BALLOT, Ballot, Fence, GroupPlace, majority
 
 
 class Phase(StrEnum):

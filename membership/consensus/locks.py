@@ -36,8 +36,6 @@ from msgspec import Struct
 
 from membership.consensus.register import Change, Record
 
-__all__ = ["Lock", "LockTable", "Stamp", "amend", "first_table", "locks_in"]
-
 CLAIMANTS_MAX = 4_096  # of all locks together; further ones are not queued, and may claim again
 TOKENS_PER_BALLOT = 1 << 12
 

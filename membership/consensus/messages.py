@@ -22,25 +22,8 @@ from __future__ import annotations
 from msgspec import Struct
 
 from membership.bounds import Few, Key, MaybeNode, UInt
-from membership.consensus.register import AcceptorId, Ballot, Fence, Group, GroupPlace, Record
-
-__all__ = [
-    "Accept",
-    "Accepted",
-    "Answer",
-    "AskHearing",
-    "Birth",
-    "Born",
-    "ElectionMessage",
-    "Hearing",
-    "Heartbeat",
-    "Nack",
-    "Prepare",
-    "Promise",
-    "RegisterMessage",
-    "Request",
-    "Unborn",
-]
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Ballot, Fence, Group, GroupPlace, Record
 
 
 class Prepare(Struct, frozen=True, kw_only=True, array_like=True):

@@ -23,8 +23,6 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-__all__ = ["IN_A_ROUND", "NEXT", "Phase", "Step"]
-
 
 class Phase(StrEnum):
     """What a proposer is doing."""

@@ -35,6 +35,7 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from math import inf
 
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.changes import Changes
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import (
@@ -64,7 +65,6 @@ from membership.consensus.phases import IN_A_ROUND, NEXT, Phase, Step
 from membership.consensus.quorum import QuorumWatch
 from membership.consensus.register import (
     NO_BALLOT,
-    AcceptorId,
     Ballot,
     BallotSource,
     Change,
@@ -77,8 +77,6 @@ from membership.consensus.register import (
 from membership.consensus.succession import Succession
 from membership.consensus.tally import Tally
 from membership.errors import InvalidGroup
-
-__all__ = ["Proposer"]
 
 
 class Proposer:

@@ -6,11 +6,10 @@ after `patience_s`, one whenever the set of missing members changes, and one whe
 
 from __future__ import annotations
 
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.effects import QuorumLost, QuorumRegained, Report
-from membership.consensus.register import AcceptorId, Group
+from membership.consensus.register import Group
 from membership.consensus.tally import Tally
-
-__all__ = ["QuorumWatch"]
 
 
 class QuorumWatch:

@@ -116,28 +116,9 @@ from collections.abc import Callable, Sequence
 from msgspec import Struct
 from msgspec.structs import replace
 
-from membership.bounds import Few, Key, MaybeNode, Paged, UInt
+from membership.bounds import Few, Key, MaybeNode, NodeId, Paged, UInt
 from membership.consensus.acceptor_id import AcceptorId
 from membership.errors import InvalidGroup
-from membership.view import NodeId
-
-__all__ = [
-    "NO_BALLOT",
-    "AcceptorId",
-    "Ballot",
-    "BallotSource",
-    "Change",
-    "Fence",
-    "Group",
-    "GroupPlace",
-    "Record",
-    "derive",
-    "majority",
-    "next_group",
-    "seal",
-    "successor",
-    "unchanged",
-]
 
 
 class Ballot(Struct, frozen=True, order=True, array_like=True):

@@ -24,7 +24,9 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from math import inf
 from typing import assert_never
 
+from membership.bounds import NodeId
 from membership.consensus.acceptor import Acceptor
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import (
     Committed,
@@ -53,19 +55,8 @@ from membership.consensus.messages import (
     Unborn,
 )
 from membership.consensus.proposer import Proposer
-from membership.consensus.register import (
-    NO_BALLOT,
-    AcceptorId,
-    Ballot,
-    BallotSource,
-    Change,
-    Group,
-    Record,
-)
+from membership.consensus.register import NO_BALLOT, Ballot, BallotSource, Change, Group, Record
 from membership.errors import UnknownRegister
-from membership.view import NodeId
-
-__all__ = ["Registers"]
 
 
 class Registers:

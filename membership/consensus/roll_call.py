@@ -20,12 +20,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.effects import SendTo
 from membership.consensus.messages import AskHearing, Hearing
-from membership.consensus.register import AcceptorId, Group, majority
-from membership.view import NodeId
-
-__all__ = ["RollCall"]
+from membership.consensus.register import Group, majority
 
 PATIENCE_S = 2.0
 

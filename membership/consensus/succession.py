@@ -20,9 +20,8 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record, seal, successor
-
-__all__ = ["Succession"]
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, GroupPlace, Record, seal, successor
 
 
 class Succession:

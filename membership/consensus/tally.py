@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.effects import SendTo
 from membership.consensus.messages import Accept, Accepted, Birth, Born, Promise, Unborn
-from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Group, Record
-
-__all__ = ["Tally", "replayed"]
+from membership.consensus.register import NO_BALLOT, Ballot, Group, Record
 
 
 class Tally:

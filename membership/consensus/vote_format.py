@@ -23,17 +23,6 @@ from membership.bounds import PAGE_BREAK
 from membership.consensus.register import Ballot, GroupPlace, Record
 from membership.errors import DamagedVote, MembershipError
 
-__all__ = [
-    "PagedVote",
-    "UnknownVote",
-    "Vote",
-    "decode_paged_vote",
-    "decode_vote",
-    "encode_paged_vote",
-    "encode_vote",
-    "has_pages",
-]
-
 FORMAT: Final = 2
 PAGED_FORMAT: Final = 3
 DIGEST_BYTES: Final = 8

@@ -23,11 +23,9 @@ one peer bridges two halves of a cluster, this keeps them from accusing each oth
 
 from __future__ import annotations
 
+from membership.bounds import NodeId
 from membership.probing.probe import Probe
 from membership.probing.roster import Roster
-from membership.view import NodeId
-
-__all__ = ["Detours"]
 
 
 class Detours:

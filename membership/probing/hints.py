@@ -39,10 +39,8 @@ turn out to be alive, one hint is followed per period, and every second probe fo
 
 from __future__ import annotations
 
+from membership.bounds import NodeId
 from membership.probing.roster import Roster
-from membership.view import NodeId
-
-__all__ = ["Hints"]
 
 
 class Hints:

@@ -33,9 +33,7 @@ from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from math import inf
 
-from membership.view import NodeId
-
-__all__ = ["Probe", "Relay", "Relays"]
+from membership.bounds import NodeId
 
 
 @dataclass(slots=True)

@@ -21,9 +21,7 @@ from __future__ import annotations
 import random
 from collections.abc import Mapping, Sequence
 
-from membership.view import NodeId
-
-__all__ = ["Roster"]
+from membership.bounds import NodeId
 
 
 class Roster:

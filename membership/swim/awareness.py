@@ -28,8 +28,6 @@ failures slowly.
 
 from __future__ import annotations
 
-__all__ = ["Awareness"]
-
 
 class Awareness:
     """The local health multiplier."""

@@ -26,6 +26,7 @@ from math import inf
 
 from msgspec import structs
 
+from membership.bounds import NodeId
 from membership.probing.roster import Roster
 from membership.swim.awareness import Awareness
 from membership.swim.config import SwimConfig
@@ -46,9 +47,7 @@ from membership.swim.gossip import GossipQueue, transmissions_max
 from membership.swim.history import Cause, History, WhyEntry
 from membership.swim.messages import Rumour
 from membership.swim.table import Members, MemberTable
-from membership.view import Member, NodeId, Status, supersedes
-
-__all__ = ["Beliefs", "events_of"]
+from membership.view import Member, Status, supersedes
 
 
 def events_of(before: Member | None, after: Member, by: tuple[NodeId, ...]) -> list[Event]:

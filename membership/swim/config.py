@@ -39,8 +39,6 @@ from math import log10
 
 from membership.errors import check_config
 
-__all__ = ["LAN", "LOCAL", "WAN", "SwimConfig"]
-
 _MAY_BE_ZERO = ("indirect_probes", "suspicion_confirmations", "awareness_max")
 _HAVE_RANGES = ("nack_fraction", "suspicion_max_mult")
 

@@ -22,9 +22,7 @@ from dataclasses import dataclass, replace
 from heapq import heappop, heappush
 from math import inf, log
 
-from membership.view import NodeId
-
-__all__ = ["Suspicion", "Suspicions", "suspicion_timeout_s"]
+from membership.bounds import NodeId
 
 
 def suspicion_timeout_s(confirmations: int, expected: int, min_s: float, max_s: float) -> float:

@@ -33,9 +33,8 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from math import inf
 
-from membership.view import Member, NodeId, Status
-
-__all__ = ["Challenge", "IdChallenges", "must_be_challenged"]
+from membership.bounds import NodeId
+from membership.view import Member, Status
 
 
 def must_be_challenged(claimant: Member, holder: Member | None) -> bool:

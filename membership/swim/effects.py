@@ -10,27 +10,9 @@ from __future__ import annotations
 
 from msgspec import Struct
 
+from membership.bounds import NodeId
 from membership.swim.messages import Message
-from membership.view import Member, NodeId, Status
-
-__all__ = [
-    "Announce",
-    "ConflictingIdentity",
-    "Effect",
-    "Event",
-    "Knock",
-    "MemberDied",
-    "MemberJoined",
-    "MemberLeft",
-    "MemberRefuted",
-    "MemberReturned",
-    "MemberSuspected",
-    "MemberUpdated",
-    "Persist",
-    "SeedSilent",
-    "SelfRefuted",
-    "Send",
-]
+from membership.view import Member, Status
 
 
 class MemberJoined(Struct, frozen=True):

@@ -13,6 +13,7 @@ import random
 from dataclasses import dataclass
 from math import inf
 
+from membership.bounds import NodeId
 from membership.probing.detours import Detours
 from membership.probing.hints import Hints
 from membership.probing.probe import Probe, Relay, Relays
@@ -22,9 +23,7 @@ from membership.swim.config import SwimConfig
 from membership.swim.effects import Effect, Knock, Send
 from membership.swim.messages import Nack, PingRequest
 from membership.swim.outgoing import MessageBuilder
-from membership.view import Member, NodeId, Status
-
-__all__ = ["FailureDetector"]
+from membership.view import Member, Status
 
 
 @dataclass(eq=False, repr=False)

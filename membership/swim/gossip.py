@@ -13,10 +13,8 @@ from __future__ import annotations
 
 from math import ceil, log10
 
+from membership.bounds import NodeId
 from membership.swim.messages import Rumour
-from membership.view import NodeId
-
-__all__ = ["GossipQueue", "rumour_bytes", "transmissions_max"]
 
 
 def transmissions_max(retransmit_mult: int, members: int) -> int:

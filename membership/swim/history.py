@@ -11,9 +11,8 @@ from dataclasses import dataclass
 from enum import StrEnum
 from math import inf
 
-from membership.view import NodeId, Status
-
-__all__ = ["Cause", "History", "WhyEntry"]
+from membership.bounds import NodeId
+from membership.view import Status
 
 
 class Cause(StrEnum):

@@ -20,6 +20,7 @@ from hashlib import blake2b
 
 from msgspec import structs
 
+from membership.bounds import NodeId
 from membership.swim.awareness import Awareness
 from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
@@ -28,9 +29,7 @@ from membership.swim.effects import Announce, ConflictingIdentity, Effect, Persi
 from membership.swim.history import Cause
 from membership.swim.messages import Conflict
 from membership.swim.outgoing import MessageBuilder
-from membership.view import Member, NodeId, Status, supersedes
-
-__all__ = ["Identity"]
+from membership.view import Member, Status, supersedes
 
 SESSION_JITTER = 1024
 

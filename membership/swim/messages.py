@@ -27,19 +27,6 @@ from msgspec import Meta, Struct
 from membership.bounds import Address, MemberId, Most, UInt
 from membership.view import Member
 
-__all__ = [
-    "Ack",
-    "Conflict",
-    "Gossip",
-    "Message",
-    "Nack",
-    "Ping",
-    "PingRequest",
-    "Rumour",
-    "SyncRequest",
-    "SyncState",
-]
-
 
 class Rumour(Struct, frozen=True, kw_only=True, array_like=True):
     """A gossiped member record and its sources.

@@ -10,6 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Iterator
 
+from membership.bounds import NodeId
 from membership.swim.beliefs import Beliefs
 from membership.swim.config import SwimConfig
 from membership.swim.effects import Send
@@ -24,9 +25,7 @@ from membership.swim.messages import (
     SyncState,
 )
 from membership.swim.sync import chunks, differing
-from membership.view import Member, NodeId, Status
-
-__all__ = ["MessageBuilder"]
+from membership.view import Member, Status
 
 
 class MessageBuilder:

@@ -10,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from membership.view import NodeId
-
-__all__ = ["Seed", "Seeds"]
+from membership.bounds import NodeId
 
 
 @dataclass(slots=True)

@@ -46,6 +46,7 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.errors import InvalidMember, SwimStopped
 from membership.swim.awareness import Awareness
 from membership.swim.beliefs import Beliefs
@@ -70,9 +71,7 @@ from membership.swim.outgoing import MessageBuilder
 from membership.swim.seeds import Seed, Seeds
 from membership.swim.sync import better_than, sync_period_s
 from membership.swim.table import MemberTable
-from membership.view import Member, NodeId, Status, View, supersedes
-
-__all__ = ["Swim"]
+from membership.view import Member, Status, View, supersedes
 
 
 class Swim:

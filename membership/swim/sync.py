@@ -16,9 +16,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from math import ceil, log2
 
-from membership.view import Member, NodeId, Status, supersedes
-
-__all__ = ["better_than", "chunks", "differing", "sync_period_s"]
+from membership.bounds import NodeId
+from membership.view import Member, Status, supersedes
 
 
 def sync_period_s(base_s: float, members: int) -> float:

@@ -15,9 +15,8 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 from hashlib import blake2b
 
-from membership.view import Member, NodeId, Status, View
-
-__all__ = ["BUCKETS", "MemberTable", "Members", "bucket_of"]
+from membership.bounds import NodeId
+from membership.view import Member, Status, View
 
 BUCKETS = 64
 """How many digests a SyncRequest carries. Part of the protocol: all peers must use the same."""

@@ -18,8 +18,6 @@ from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import pack_record
 from p2p.storage.store import Store
 
-__all__ = ["KeptQueries"]
-
 
 @dataclass(frozen=True, slots=True)
 class KeptQueries:

@@ -17,8 +17,6 @@ from mapreduce.engines.kept.parts import FORMAT, Digests
 from mapreduce.engines.protocol.record import JobRecord
 from p2p.files.catalogue import INPUTS
 
-__all__ = ["INDEXES", "Index", "IndexName", "ReadStep", "StepStages", "key_hashes"]
-
 INDEXES = f"{INPUTS}kept-{FORMAT}/"
 
 

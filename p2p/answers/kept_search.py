@@ -44,8 +44,6 @@ from p2p.messages.kept import FindKept, IndexRow, KeptFound
 from p2p.storage.segments import FILE_STAGE, DamagedSegment, Located
 from p2p.storage.store import Store
 
-__all__ = ["KeptSearch"]
-
 MAX_KEYS = 250_000  # bounds the table's memory
 MAX_INDEX_BYTES = 2 << 20  # an index is read in the peer's loop
 READS_PER_TURN = 16

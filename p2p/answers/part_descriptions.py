@@ -17,7 +17,8 @@ from math import inf
 
 from mapreduce.records.outputs.part_layouts import layout_in
 from mapreduce.records.outputs.styles import style_of
-from p2p.blocks import MAX_BLOCKS, block_count
+from p2p.blocks import block_count
+from p2p.bounds import MAX_BLOCKS
 from p2p.core.service import Effect, Origin, Reply, Service
 from p2p.messages.deliveries import DeliveredPart, DeliveryIs, DescribeParts, HeldPart
 from p2p.storage.file_ranges import FileRange
@@ -26,8 +27,6 @@ from p2p.storage.part_digests import PartFile, block_digests
 from p2p.storage.segments import DamagedSegment
 from p2p.storage.store import Store
 from p2p.transport.interface import Connection
-
-__all__ = ["PartDescriptions"]
 
 HOLD_S = 1.0
 LEASE_S = 30.0

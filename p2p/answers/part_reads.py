@@ -31,8 +31,6 @@ from p2p.storage.store import Store
 from p2p.transfers.chunk_codec import compress
 from p2p.transport.interface import Connection
 
-__all__ = ["PartReads"]
-
 _Answer = q.PartChunk | Excerpt
 _Read = tuple[_Answer, list[str]]  # an answer, and the segments that were too short or unreadable
 

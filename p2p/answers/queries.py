@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.link_names import file_of
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -31,8 +31,6 @@ from p2p.messages import jobs as q
 from p2p.storage.store import Store
 from p2p.transfers.short_circuit import is_tellable
 from p2p.transport.interface import Connection
-
-__all__ = ["Gatherings", "JobList", "ResultQueries"]
 
 ASK_LIMIT_S = 1.0
 MAX_GATHERINGS = 256

@@ -35,7 +35,7 @@ from math import inf
 
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.packing.specs.spec import MAX_TTL_S
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -47,8 +47,6 @@ from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.results import AskResultCopies, Released
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
-
-__all__ = ["JobReleases"]
 
 MAX_ANNOUNCED = 64  # in one tick
 SAME_EXPIRY_S = 30.0  # allows for the delay of a message and the error of ring time

@@ -33,7 +33,7 @@ from math import inf
 from operator import itemgetter
 from typing import Final
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.packing.specs.spec import MAX_TTL_S, JobPlan
 from mapreduce.plan import DEFAULT_TTL_S
@@ -48,8 +48,6 @@ from p2p.jobs.results.result_records import ResultRecords
 from p2p.jobs.results.waiting import is_inner, stays_until_fetched
 from p2p.messages.results import KeepParts, Released
 from p2p.storage.store import Store
-
-__all__ = ["UnfetchedResults"]
 
 REVIEW_EVERY_S: Final = 30.0
 MAX_ANNOUNCED: Final = 64  # in one tick

@@ -24,8 +24,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import NOBODY
-from membership.view import NodeId
+from mapreduce.engines.protocol.outcome import NOBODY
+from membership.bounds import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -39,8 +39,6 @@ from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY
 from p2p.transport.interface import Connection
-
-__all__ = ["JobWatches"]
 
 ASK_EVERY_S = 0.2
 ASK_LEADER_EVERY_S = 1.0

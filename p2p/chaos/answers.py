@@ -20,8 +20,6 @@ import xxhash
 
 from mapreduce.system.plain_text import plain
 
-__all__ = ["PRINTED", "WRITTEN", "Answer", "Comparison", "Difference", "Extent"]
-
 PRINTED = "standard output"
 WRITTEN = "written"  # stands for a marker file, whose content differs in each run
 MAX_LINE_BYTES = 1 << 20

@@ -34,31 +34,6 @@ from mapreduce.tasks.common.orders import (
 )
 from mapreduce.tasks.division.forcing import impose
 
-__all__ = [
-    "BEGAN",
-    "DISCARD",
-    "DISCARDED_EXIT_CODE",
-    "DIVIDES",
-    "DONE",
-    "GO_ON",
-    "NUMBER",
-    "RAISED",
-    "RAISES",
-    "RETRIED",
-    "ROWS",
-    "SUCCEEDED",
-    "TAPED",
-    "TOOK",
-    "VARIABLE",
-    "around",
-    "heard",
-    "passing",
-    "reached",
-    "reporting",
-    "retries_here",
-    "sending",
-]
-
 VARIABLE = "RINGREDUCE_TURNSTILE"  # "PORT SECRET"
 BEGAN, SUCCEEDED, DONE, TOOK = "began", "succeeded", "done", "took"
 DIVIDES, TAPED = "divides", "taped"

@@ -16,8 +16,6 @@ from dataclasses import dataclass
 from enum import Enum
 from random import Random
 
-__all__ = ["Fault", "Role", "draw_plan"]
-
 FREEZE_EVERY = 3
 LAST_SHARE = 0.95  # a second run may need a few calls less, as when a script stops at the first hit
 

@@ -24,8 +24,6 @@ from p2p.chaos.ring_files import fetch_ring_files
 from p2p.chaos.scratch import Scratch
 from p2p.client.files import FileClient
 
-__all__ = ["OUTPUT", "JobProgram", "Program", "Run", "ScriptProgram"]
-
 OUTPUT = "\0output"  # among a job's words, it stands for the run's output directory
 NO_LIMIT_S = str(30 * 24 * 3600)
 _SUCCESS = "_SUCCESS"  # it names the job

@@ -26,8 +26,6 @@ from mapreduce.system.sharing.outside import is_system_folder, is_temporary_fold
 from mapreduce.system.sharing.patterns import is_machines_own
 from p2p.chaos.scratch import remove
 
-__all__ = ["Project", "is_outside", "leads_to_users_files"]
-
 _Stamp = tuple[int, ...]
 
 

@@ -25,8 +25,6 @@ from p2p.messages.questions import AskMembers, MembersAre
 from p2p.reasons import Condition
 from p2p.transport.keys import KeySet
 
-__all__ = ["Observer"]
-
 ANSWER_LIMIT_S = 2.0
 
 

@@ -31,8 +31,6 @@ from typing import NamedTuple
 
 from mapreduce.fragments import Imposed
 
-__all__ = ["Repeats", "TaskKey"]
-
 DIVIDED_TASKS = 8  # each costs several more attempts
 
 

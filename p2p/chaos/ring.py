@@ -18,8 +18,6 @@ from p2p.client import process_faults
 from p2p.client.local_peers import LocalPeers, PeerProcess, PeerStartFailed
 from p2p.transport.key_source import KeySource
 
-__all__ = ["ChaosRing"]
-
 # Settings that say what this machine is, and not which ring its peer serves.
 _OF_THE_MACHINE = frozenset(
     [MARK, *(f"RINGREDUCE_{name}" for name in ("HAS", "MEMORY", "PURE_PYTHON", "SLOTS"))]

@@ -9,8 +9,6 @@ from p2p.client.files import FileClient
 from p2p.files.catalogue import CACHES, INPUTS
 from p2p.files.history import CONFLICTS
 
-__all__ = ["fetch_ring_files"]
-
 # Uploads, kept results, checkpoints and the like. Their names differ from run to run.
 _OF_THE_ENGINE = (INPUTS, CACHES, CONFLICTS, ".launches/")
 

@@ -25,8 +25,6 @@ from mapreduce.system.work_directory import WorkDirectory
 from p2p.client.local_swarm import guarded
 from p2p.client.process_faults import signal_all, with_variable
 
-__all__ = ["Scratch", "remove"]
-
 MARK = "RINGREDUCE_TRIAL"
 END_LIMIT_S = 5.0
 _HOMES = {"XDG_STATE_HOME": "~/.local/state", "XDG_CACHE_HOME": "~/.cache"}

@@ -35,8 +35,6 @@ from p2p.client.local_peers import PeerProcess, how_it_ended
 from p2p.messages.jobs import JobView
 from p2p.storage.segments import DamagedSegment, read_header
 
-__all__ = ["RingStuck", "Storm", "counted", "listed"]
-
 ID_CHARS = 8
 POLL_S = 0.03
 RECOVERY_LIMIT_S = 60.0

@@ -49,8 +49,6 @@ from p2p.chaos.scratch import Scratch
 from p2p.chaos.storm import RECOVERY_LIMIT_S, RingStuck, Storm, counted, listed
 from p2p.errors import PeerError
 
-__all__ = ["Trial"]
-
 PASSED, FAILED = 0, 1
 RECHECKS = 2
 PATIENCE_FACTOR = 3  # times the calm run

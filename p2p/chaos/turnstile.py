@@ -36,8 +36,6 @@ from mapreduce.fragments import Imposed
 from p2p.chaos import hook
 from p2p.chaos.repeats import Repeats, TaskKey
 
-__all__ = ["Passages", "Turnstile", "Work"]
-
 MAX_LINE_BYTES = 16 << 10
 
 

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from p2p.chaos.answers import Comparison
     from p2p.chaos.programs import Program
 
-__all__ = ["chaos"]
 
 DEFAULT_PEERS = 4
 MAX_SEED = 9_999  # of those that are drawn: short enough to retype

@@ -15,8 +15,6 @@ from p2p.chaos.answers import Comparison
 from p2p.chaos.programs import ScriptProgram
 from p2p.chaos.project import Project, is_outside, leads_to_users_files
 
-__all__ = ["script_maker"]
-
 _LIMITS = {"task_timeout": "--task-timeout", "max_runtime": "--max-runtime"}
 _RULE = "the script runs more than once, in a copy of the current directory"
 

@@ -15,8 +15,6 @@ from click.shell_completion import CompletionItem, get_completion_class
 from mapreduce.interfaces.cli.console import Command
 from mapreduce.system.plain_text import plain
 
-__all__ = ["add_completers", "completion"]
-
 PEER_TIMEOUT_S = 1.0
 _PATH_METAVARS = ("INPUT", "FILE", "DIR", "PATH")
 

@@ -18,8 +18,6 @@ from p2p.cli.options import Where, asked_options, split_addresses
 if TYPE_CHECKING:
     from p2p.transport.keys import KeySet
 
-__all__ = ["dashboard", "report"]
-
 
 @click.command(cls=Command)
 @click.option(

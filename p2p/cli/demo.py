@@ -31,8 +31,6 @@ from p2p.client.jobs import JobHandle
 from p2p.client.swarm import Swarm
 from p2p.messages.jobs import JobView
 
-__all__ = ["DemoFailed", "demo"]
-
 OPTIONS: dict[str, Any] = {"split_bytes": 512 << 10, "partitions": 8}
 ID_CHARS = 8
 KILL_AT = 0.3  # of the map tasks

@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from p2p.client.space import PeerSpace
     from p2p.messages.jobs import JobRow
 
-__all__ = ["df"]
-
 
 @click.command(cls=Command)
 @peer_options
@@ -48,7 +46,8 @@ def df(format: str, **where_to: Any) -> None:
 
 
 def _state(peer: PeerSpace) -> str:
-    from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+    from mapreduce.engines.ring.replicas.broken_disks import FAILING
+    from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 
     if not peer.member.status.in_ring:
         return "away"

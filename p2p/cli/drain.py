@@ -16,8 +16,6 @@ from p2p.cli.options import Where, asked_options, same_swarm
 if TYPE_CHECKING:
     from p2p.messages.ring import DrainIs
 
-__all__ = ["drain"]
-
 
 @click.command(cls=Command)
 @click.argument("node", metavar="NODE")

@@ -14,8 +14,6 @@ from typing import TextIO
 from mapreduce.system.plain_text import plain_lines, size_text
 from mapreduce.system.warning_lines import PREFIX
 
-__all__ = ["FileProgress"]
-
 LINE_EVERY_S = 1.0
 REDRAW_EVERY_S = 0.1
 LOGGED_BYTES = 1 << 20  # a smaller transfer only waits for something else, so a log gets no lines of it

@@ -15,19 +15,11 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 import click
 
 from mapreduce.errors import UsageError
-from mapreduce.interfaces.cli.console import Command, interruptible, told_if_full
+from mapreduce.interfaces.cli.console import Command, Seconds, interruptible, told_if_full
 from mapreduce.records.inputs.names import ring_name
 from mapreduce.system.interrupts import INTERRUPTED
 from mapreduce.system.plain_text import counted
-from p2p.cli.options import (
-    Seconds,
-    Where,
-    asked_options,
-    format_option,
-    print_json,
-    print_table,
-    same_swarm,
-)
+from p2p.cli.options import Where, asked_options, format_option, print_json, print_table, same_swarm
 
 if TYPE_CHECKING:
     from p2p.cli.file_progress import FileProgress
@@ -35,7 +27,6 @@ if TYPE_CHECKING:
     from p2p.client.storing.many_files import ToPut
     from p2p.messages.entries import Entry
 
-__all__ = ["forget_absent", "get", "ls", "put", "rm"]
 
 _quiet = click.option("-q", "--quiet", is_flag=True, help="Show no progress.")
 
@@ -180,7 +171,8 @@ def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given:
     checked before any of it is written, and a file is replaced when all of it is here.
     """
     from p2p.cli.file_progress import FileProgress
-    from p2p.client.storing.local_files import fetch_below, path_in, refuse_existing, whole_file
+    from p2p.client.storing.fetched_files import whole_file
+    from p2p.client.storing.local_files import fetch_below, path_in, refuse_existing
 
     name = ring_name(name)
     with interruptible(), _client(given) as client:
@@ -208,7 +200,7 @@ def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given:
 
 def _file(client: FileClient, name: str) -> Entry:
     """Return what a name stands for; of a directory it is said how to fetch that."""
-    from p2p.client.files import FileUnknown
+    from p2p.client.file_lookups import FileUnknown
 
     try:
         return client.file(name)
@@ -313,7 +305,7 @@ def rm(names: tuple[str, ...], force: bool, **given: Any) -> None:
     All names are looked up first: if one is unknown, nothing is removed.
     """
     from p2p.cli.jobs.removing import ended_job, refuse_if_reused, remove_job
-    from p2p.client.files import FileUnknown
+    from p2p.client.file_lookups import FileUnknown
 
     with _client(given) as client:
         given_names = list(dict.fromkeys(map(ring_name, names)))  # each is removed once

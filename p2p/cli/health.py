@@ -15,8 +15,6 @@ from p2p.cli.options import Where, peer_options
 if TYPE_CHECKING:
     from p2p.messages.questions import MembersAre
 
-__all__ = ["closed_ports", "health"]
-
 
 @click.command(cls=Command)
 @click.option("--live", is_flag=True, help="Only check that the peer answers.")
@@ -86,7 +84,8 @@ def closed_ports(answer: MembersAre) -> dict[str, str]:
 
 def own_problems(answer: MembersAre) -> list[str]:
     """Return why the answering peer is not ready. A full peer is ready: it runs tasks and serves reads."""
-    from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING
+    from mapreduce.engines.ring.replicas.broken_disks import FAILING
+    from mapreduce.engines.ring.replicas.placement import DRAINING
 
     me = next((member for member in answer.members if member.id == answer.me), None)
     if me is None or not me.status.in_ring:

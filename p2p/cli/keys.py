@@ -26,7 +26,6 @@ from p2p.cli.options import (
 if TYPE_CHECKING:
     from p2p.transport.keys import KeySet, SshHost
 
-__all__ = ["init", "keys", "token"]
 
 ROLES = click.Choice(["peer", "submit", "observe"])
 
@@ -42,7 +41,7 @@ def init(keys: Path | None, cluster: str | None, token: str | None, update: bool
     never changed, unless --update is given.
     """
     from p2p.transport import keys as key_files
-    from p2p.transport.zmq_transport import new_key_pair
+    from p2p.transport.zmq_sockets import new_key_pair
 
     if token == "-":
         token = sys.stdin.read(key_files.MAX_TOKEN_CHARS + 1)
@@ -155,7 +154,7 @@ def _changed(held: KeySet, renew: str | None, retire: str | None, given: dict[st
     """Replace a role's key in the key file, in one of two steps."""
     from p2p.messages.roles import Role
     from p2p.transport.keys import store
-    from p2p.transport.zmq_transport import new_key_pair
+    from p2p.transport.zmq_sockets import new_key_pair
 
     if given["token"] is not None:
         raise UsageError("keys are replaced in a key file, and these come from a token: leave --token out")

@@ -25,29 +25,6 @@ if TYPE_CHECKING:
     from p2p.transport.key_source import KeySource
     from p2p.transport.keys import KeySet
 
-__all__ = [
-    "DEFAULT_ADDRESS",
-    "Seconds",
-    "Where",
-    "asked_options",
-    "choose_ring",
-    "format_option",
-    "job_timeout",
-    "key_options",
-    "key_source",
-    "options",
-    "peer_options",
-    "peer_settings",
-    "print_json",
-    "print_table",
-    "repair_after_option",
-    "ring_of_up",
-    "same_swarm",
-    "split_addresses",
-    "token_option",
-    "via_parameter",
-    "waiting_options",
-]
 
 DEFAULT_ADDRESS = "127.0.0.1:7700"
 PEER_DEFAULT_HELP = f"[default: the ring of 'up', else {DEFAULT_ADDRESS}]"

@@ -35,11 +35,10 @@ from p2p.cli.options import (
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from membership.view import Member, NodeId
+    from membership.bounds import NodeId
+    from membership.view import Member
     from p2p.messages.ring import Happened, Story
     from p2p.transport.keys import KeySet
-
-__all__ = ["members", "monitor", "peer", "scrub", "swarm", "where", "why"]
 
 
 # ---- peers ------------------------------------------------------------
@@ -415,10 +414,11 @@ def scrub(format: str, **where_to: Any) -> int:
 
 
 def _row(member: Member) -> dict[str, Any]:
+    from mapreduce.engines.ring.replicas.broken_disks import FAILING
     from mapreduce.engines.ring.replicas.closed_ports import is_left_out, is_slow
     from mapreduce.engines.ring.replicas.environment_rules import host_of, python_of
     from mapreduce.engines.ring.replicas.link_shares import link_of
-    from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+    from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
     from membership.features import release_of
 
     return {

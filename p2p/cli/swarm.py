@@ -16,8 +16,6 @@ from p2p.process.system import Wakeup, stop_signals
 from p2p.storage.unnamed import adopt, unnamed_folder
 from p2p.transport.addresses import DEFAULT_PORT, HostPort
 
-__all__ = ["run_swarm"]
-
 
 def run_swarm(count: int, *, data: Path | None, port: int | None, options: Sequence[str], quiet: bool) -> int:
     """Start peers, print a `ready` line for each, and wait to be stopped.

@@ -21,7 +21,6 @@ from p2p.cli.options import format_option, print_json, print_table
 if TYPE_CHECKING:
     from p2p.client.trash.journal import Item, Run
 
-__all__ = ["trash"]
 
 _START_OF_RUN_NAME = re.compile(r"\d{4}-\d\d-\d\d_\d[\d.]*")
 

@@ -18,8 +18,6 @@ from p2p.messages.jobs import AmendTrace, TraceAmended
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeySet
 
-__all__ = ["amend_launch", "amend_on_ring"]
-
 PEERS_TRIED = 3
 TIMEOUT_S = 2.0
 

@@ -32,7 +32,8 @@ from msgspec.structs import replace
 from mapreduce.system.failpoints import around
 from mapreduce.system.machine import raise_descriptor_limit
 from mapreduce.system.warning_lines import warn
-from membership.view import NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Status
 from p2p.client.contact import Addresses, Contact
 from p2p.client.lines import HungUp, Line, Lines, is_channel, lines_to
 from p2p.errors import NameNotResolved, NoPeerReached, RequestRefused, WireError, WrongVersion
@@ -62,17 +63,6 @@ if TYPE_CHECKING:
     from p2p.messages.ring import Happened
     from p2p.transport.paged_frames import PagedFrames
 
-__all__ = [
-    "MAX_PEERS",
-    "PATIENCE_S",
-    "RENEW_S",
-    "RETRY_S",
-    "SILENCE_S",
-    "VIA_HINT",
-    "Client",
-    "Moved",
-    "Timeout",
-]
 
 DEFAULT_TIMEOUT_S = 3.0  # for each address
 WATCH_LEASE_S = 10.0

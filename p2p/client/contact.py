@@ -29,8 +29,6 @@ from p2p.transfers.compression import Delivered
 if TYPE_CHECKING:
     from p2p.client.lines import Lines
 
-__all__ = ["Addresses", "Contact"]
-
 
 class Contact:
     """The state of some clients' contact with a ring.

@@ -6,8 +6,6 @@ import os
 
 from mapreduce.system.collector import many_lasting_objects
 
-__all__ = ["DefaultSwarm"]
-
 
 class DefaultSwarm:
     """What `Swarm()` reaches."""

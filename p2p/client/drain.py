@@ -22,8 +22,6 @@ from p2p.errors import NoPeerReached, PeerError
 from p2p.messages.ring import AskDrain, DrainIs
 from p2p.transport.addresses import parse_address
 
-__all__ = ["DrainFailed", "drain", "left_text", "member_of"]
-
 ASK_EVERY_S = 0.5
 END_LIMIT_S = 10.0  # between the goodbye and the end of the process
 UNHEARD_OF_S = 0.5

@@ -25,8 +25,6 @@ from p2p.messages.entries import Entry, Parting
 from p2p.packs import MAX_PACKED_FILES
 from p2p.reasons import FileReason
 
-__all__ = ["FileLookups", "FileUnknown"]
-
 LEAST_BATCH = 8  # fewer names are not worth the question which release the peers run
 MAX_PAGES = 10_000
 BEHIND_LIMIT_S = 60.0  # the survivor of two may need half of it to be sure that the other is dead

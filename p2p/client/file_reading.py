@@ -29,8 +29,6 @@ from p2p.messages.jobs import SMALL_PART_BYTES, PartChunk, PartRow, ReadPart
 from p2p.packs import index_of, is_packed, pack_of
 from p2p.storage.segments import FILE_STAGE, DamagedSegment
 
-__all__ = ["FileLost", "FileReader"]
-
 STREAMED_BLOCKS = 64
 
 

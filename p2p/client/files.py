@@ -29,11 +29,10 @@ from msgspec.structs import replace
 
 from mapreduce.bitmaps import all_below, bitmap_from, numbers_in
 from mapreduce.errors import Cause
-from mapreduce.records.outputs.listed_files import outputs_around
+from mapreduce.records.inputs.value_folders import outputs_around
 from p2p.blocks import (
     AFTER,
     BEFORE,
-    MAX_BLOCKS,
     PART_MARK,
     PUT_MARK,
     Layout,
@@ -43,6 +42,7 @@ from p2p.blocks import (
     block_count,
     run_blocks_for,
 )
+from p2p.bounds import MAX_BLOCKS
 from p2p.client.file_lookups import FileUnknown
 from p2p.client.file_reading import FileLost, FileReader
 from p2p.client.job_client import JobClient
@@ -59,9 +59,8 @@ from p2p.messages.entries import Entry
 from p2p.packs import MAX_PACKED_FILES, index_of, is_packed, new_pack, packed_id
 from p2p.reasons import FileReason
 from p2p.storage.block_headers import header_in_order
-from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
-
-__all__ = ["BlocksVanished", "FileClient", "FileExists", "FileLost", "FileRefused", "FileUnknown", "RingFull"]
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import FILE_STAGE, whole_output
 
 NAMING_LIMIT_S = 15.0
 # Outlasts the claim that an interrupted put leaves on its name (`p2p.files.catalogue.CLAIM_S`).

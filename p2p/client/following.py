@@ -10,8 +10,6 @@ from math import inf
 
 from p2p.messages.jobs import Follow
 
-__all__ = ["DOUBT_LIMIT_S", "Following"]
-
 DOUBT_LIMIT_S = 10.0
 
 

@@ -12,8 +12,6 @@ from p2p.client.connection import Client
 from p2p.errors import PeerError
 from p2p.messages.jobs import AskLargest, LargestAre
 
-__all__ = ["with_unfetched"]
-
 MAX_NAMED = 3
 ID_CHARS = 12
 PATIENCE_S = 1.0

@@ -23,16 +23,6 @@ from p2p.transport import saved_ring
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = [
-    "hear_of",
-    "hear_of_absent",
-    "hosts_at",
-    "members_called",
-    "missing_text",
-    "names_of",
-    "without_repeats",
-]
-
 
 def hosts_at(addresses: Collection[str]) -> list[SavedHost]:
     """Return the hosts of the ring of `up` that has one of these addresses, if this process uses it."""

@@ -26,8 +26,6 @@ from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
 from p2p.messages.questions import AskMembers, MembersAre
 
-__all__ = ["JobClient", "JobUnknown", "is_id_prefix", "matching_id"]
-
 MIN_ID_CHARS = 4
 CANCEL_WAIT_S = 10.0
 FULL_ID_CHARS = 32

@@ -26,9 +26,9 @@ from mapreduce.reports.traces.run_summary import FAILURES, UNPUBLISHED
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import differences
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.client.connection import Moved
-from p2p.client.job_client import JobClient, JobUnknown
+from p2p.client.job_client import JobClient
 from p2p.client.progress import running_progress, running_stage
 from p2p.client.results import SwarmResult
 from p2p.errors import NoPeerReached, PeerError
@@ -44,17 +44,6 @@ if TYPE_CHECKING:
     from p2p.client.receiving.download import Download
     from p2p.messages.restarts import JobRestarted
 
-__all__ = [
-    "QUORUM_LOST",
-    "JobClient",
-    "JobEvent",
-    "JobHandle",
-    "JobTimeout",
-    "JobUnknown",
-    "QuorumMissing",
-    "close_task_folder",
-    "progress_line",
-]
 
 QUORUM_LOST = Condition.QUORUM_LOST.value
 MAX_TOLD = 4_096

@@ -40,7 +40,6 @@ if TYPE_CHECKING:
     from p2p.transport.keys import KeySet
     from p2p.transport.zmq_transport import ZmqTransport
 
-__all__ = ["Heard", "HungUp", "Line", "Lines", "is_channel", "lines_to"]
 
 MAX_IDLE_LINES = 8
 MAX_RINGS = 16

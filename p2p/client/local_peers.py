@@ -27,8 +27,6 @@ from mapreduce.system.machine import usable_cores
 from mapreduce.system.resources import find_gpus
 from p2p.errors import PeerError
 
-__all__ = ["LocalPeers", "PeerProcess", "PeerStartFailed", "how_it_ended"]
-
 # Of one peer; how long all of them take depends on how many there are.
 SILENCE_LIMIT_S = 300.0
 TELL_EVERY_S = 5.0

@@ -26,8 +26,6 @@ from p2p.client.local_peers import LocalPeers, PeerProcess
 from p2p.client.swarm import Swarm
 from p2p.errors import NoPeerReached
 
-__all__ = ["LocalSwarm", "guarded"]
-
 JOIN_LIMIT_S = 10.0
 JOIN_PAUSE_S = 0.01
 

@@ -11,8 +11,6 @@ from membership.view import Member
 from p2p.client.results import PartClient
 from p2p.messages import jobs as q
 
-__all__ = ["LogClient"]
-
 MEMBERS_LAST_S = 0.25  # about as long as gossip takes
 
 

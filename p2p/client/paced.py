@@ -26,8 +26,6 @@ from p2p.messages import jobs as q
 from p2p.transfers.chunk_codec import decompress
 from p2p.transfers.pace import Flight, Pace
 
-__all__ = ["PacedClient", "bytes_of"]
-
 MAX_UPLOAD_SETBACKS = 20
 COMPRESSING_TO_DECOMPRESSING = 2  # the ratio of zstd's times
 # A submission is repeated every second, so over a network only a spec this small travels in it.

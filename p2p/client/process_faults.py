@@ -12,8 +12,6 @@ import subprocess
 from collections.abc import Iterable
 from pathlib import Path
 
-__all__ = ["freeze", "kill", "signal_all", "wake", "with_variable"]
-
 
 def kill(*processes: subprocess.Popen[bytes]) -> None:
     """End peers at one moment and without warning, and wait until they are gone. Their tasks die too."""

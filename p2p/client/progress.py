@@ -12,8 +12,6 @@ from p2p.messages.jobs import JobView
 if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Progress
 
-__all__ = ["is_detached", "is_launch", "running_progress", "running_stage"]
-
 
 def is_launch(view: JobView) -> bool:
     """Whether a job is a launched script."""

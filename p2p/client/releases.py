@@ -9,8 +9,6 @@ from membership.features import LEVEL, level_of
 from membership.view import Member
 from p2p.messages.releases import UPGRADE_CLIENT, UPGRADE_PEERS
 
-__all__ = ["other_release", "require_this_release"]
-
 
 def other_release(members: Iterable[Member]) -> str:
     """Say that these members' ring runs another release, and the remedy; "" if it runs ours."""

@@ -9,8 +9,6 @@ from p2p.errors import NoPeerReached, PeerError
 from p2p.messages.restarts import JobRestarted, RestartJob
 from p2p.transport.keys import KeySet
 
-__all__ = ["NotRestarted", "restart"]
-
 # Longer than the peer needs to collect the votes and wait for the new record keepers.
 ANSWER_WAIT_S = 20.0
 PASSING = frozenset({"busy", "silent"})

@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from p2p.client.jobs import JobHandle
     from p2p.client.receiving.uploaded_parts import UploadedParts
 
-__all__ = ["PartClient", "ResultGone", "SwarmResult", "note_delivery", "note_fetch"]
 
 COPIED_BYTES = 1 << 20
 FETCH_ROUNDS = 3

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from mapreduce.engines.engine import Engine
 from mapreduce.errors import JobError
-from mapreduce.packing.specs.bounds import MAX_STEPS
+from mapreduce.plan import MAX_STEPS
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.records.inputs.remarks import Hidden
 from p2p.client.lines import lines_to
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     IdleClients = list[tuple[float, SubmitClient]]
     """Clients that no job uses, each with the time when its last job ended."""
 
-__all__ = ["RingEngine", "idle_clients"]
 
 # A loop of quick actions asks the ring for its slots only so often.
 SLOTS_TTL_S = 5.0

@@ -7,13 +7,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.client.connection import Client
 from p2p.errors import PeerError
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.transport.keys import KeySet
-
-__all__ = ["answering_peers"]
 
 PATIENCE_S = 1.0
 

@@ -20,8 +20,6 @@ from p2p.messages.client_protocol import Topic
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.transport.keys import KeySet
 
-__all__ = ["BLOBS", "CALLS", "CARRIERS", "FOLDERS", "survey"]
-
 # The topics of a pool's clients. Importing those would delay the handshakes.
 CARRIERS = frozenset[Topic]({"jobs"})
 CALLS = frozenset[Topic]({"calls"})

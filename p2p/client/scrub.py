@@ -12,8 +12,6 @@ from p2p.client.connection import Client
 from p2p.errors import NoPeerReached
 from p2p.messages.ring import AskScrub, ScrubIs
 
-__all__ = ["scrub_all"]
-
 PAUSE_S = 0.1
 # Longer than the largest segment takes at a share of the pace of repairs.
 STALLED_S = 600.0

@@ -20,14 +20,6 @@ if TYPE_CHECKING:
     from p2p.messages.questions import MembersAre
     from p2p.messages.shortfall import FileCounts, Shortfall
 
-__all__ = [
-    "LOST_FILES_ADVICE",
-    "disk_warnings",
-    "job_warnings",
-    "ring_warnings",
-    "shortfall_fields",
-    "summary",
-]
 
 PEERS_IN_SUMMARY = 4
 NO_MAJORITY = "the ring has no majority: it cannot store or remove files, and may refuse to read them"

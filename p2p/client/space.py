@@ -9,8 +9,8 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from mapreduce.engines.ring.replicas.broken_disks import why_broken
-from mapreduce.engines.ring.replicas.placement import FAILING, FULL, can_hold, lacks_room
+from mapreduce.engines.ring.replicas.broken_disks import FAILING, why_broken
+from mapreduce.engines.ring.replicas.placement import FULL, can_hold, lacks_room
 from mapreduce.plan import DEFAULT_REPLICAS
 from mapreduce.system.plain_text import size_text
 from membership.view import Member, Status
@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from p2p.client.job_client import JobClient
     from p2p.messages.jobs import JobRow
 
-__all__ = ["KINDS", "PeerSpace", "largest_jobs", "room_warnings", "shortage", "space_of", "what_to_free"]
 
 KINDS = ("files", "results", "spare", "free")
 MAX_JOBS = 10

@@ -66,7 +66,6 @@ if TYPE_CHECKING:
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
 
-__all__ = ["Swarm"]
 
 # A connection that has been idle for longer may have ended unnoticed, as in a laptop's sleep.
 REUSE_CLIENT_S = 2.0
@@ -304,7 +303,8 @@ class Swarm(Ring):
             FileUnknown, FileLost: there is no such file, or no running peer has an intact copy of a block.
             UsageError: `path` cannot be written, or is missing although `name` ends in "/".
         """
-        from p2p.client.storing.local_files import fetch_below, whole_file
+        from p2p.client.storing.fetched_files import whole_file
+        from p2p.client.storing.local_files import fetch_below
 
         name = ring_name(name)
         with self._files() as client:

@@ -31,8 +31,6 @@ from p2p.reasons import Condition
 from p2p.traces.copies import TraceCopy
 from p2p.traces.heads import head_of
 
-__all__ = ["LEFT_OUT", "LogCursor", "TraceClient", "listed_runs", "summary_for"]
-
 MAX_COPIES = 8
 # Once a peer has shown a copy, a better one is awaited for so long: the leader may be dead.
 LEADER_WAIT_S = 0.3

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from msgspec.structs import asdict
 
 from mapreduce.engines.protocol.failures import NO_ROOM
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.table import JobTable
@@ -24,8 +24,6 @@ from p2p.storage.store import Store
 from p2p.transfers.bulk import Bulk, BulkEvent
 from p2p.transfers.fetches import PATIENCE_S, Fetches, Sought
 from p2p.transfers.outgoing import Transfers
-
-__all__ = ["JobArrivals"]
 
 
 @dataclass(eq=False, repr=False)

@@ -6,9 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.system.failpoints import before_sending
+from membership.bounds import NodeId
 from membership.consensus.effects import RegisterEvent
 from membership.swim.swim import Swim
-from membership.view import NodeId, View
+from membership.view import View
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Effect, Reply, Say
 from p2p.transport.interface import Connection
@@ -17,7 +18,6 @@ if TYPE_CHECKING:
     from p2p.messages.jobs import JobView
     from p2p.messages.shortfall import Shortfall
 
-__all__ = ["Context"]
 
 # The request numbers of consecutive sessions (milliseconds, see `p2p.storage.directory`) start
 # `NUMBERS_A_LIFE` apart. `NUMBERS` bounds them, so they can be encoded even if the clock is wrong by

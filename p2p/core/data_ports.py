@@ -56,15 +56,13 @@ from mapreduce.engines.ring.replicas.closed_ports import (
     to_leave_out,
 )
 from mapreduce.engines.ring.replicas.link_shares import LINK
-from membership.bounds import UInt
-from membership.view import NodeId, Status
+from membership.bounds import NodeId, UInt
+from membership.view import Status
 from p2p.core.context import Context
 from p2p.core.own_link import OwnLink, is_on_network
 from p2p.core.part import JobPart
 from p2p.transfers.bulk import Bulk
 from p2p.transfers.outgoing import Transfers
-
-__all__ = ["DataPorts", "LinkSaturated", "ProbeUnanswered"]
 
 PROBE_EVERY_S: Final = 5.0
 RETRY_S: Final = 1.0

@@ -14,8 +14,6 @@ import heapq
 from collections.abc import Iterator, MutableMapping
 from math import inf
 
-__all__ = ["Deadlines"]
-
 EXTRA_ENTRIES = 64
 
 

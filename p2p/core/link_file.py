@@ -15,8 +15,6 @@ from msgspec import MsgspecError, Struct, json
 
 from mapreduce.engines.ring.replicas.link_shares import Link
 
-__all__ = ["LINK_FILE", "read_link", "write_link"]
-
 LINK_FILE: Final = "link.json"
 FORMAT: Final = 1
 

@@ -55,7 +55,8 @@ from mapreduce.engines.ring.replicas.link_shares import (
     link_of,
     shares_of,
 )
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.core.context import Context
 from p2p.core.link_file import read_link, write_link
 from p2p.core.part import JobPart
@@ -63,8 +64,6 @@ from p2p.transfers.bulk import Bulk
 from p2p.transfers.compression import BURST_BYTES
 from p2p.transfers.inbound import Received
 from p2p.transfers.link_meter import LinkMeter
-
-__all__ = ["SLOW_FOR_S", "OwnLink", "is_on_network"]
 
 PARTNERS: Final = 3
 RETRY_S: Final = 1.0

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from math import inf
 
-from membership.view import NodeId
-
-__all__ = ["JobPart"]
+from membership.bounds import NodeId
 
 
 class JobPart:

@@ -22,8 +22,6 @@ from math import inf
 from mapreduce.engines.protocol import effects as e
 from membership.consensus.register import Record
 
-__all__ = ["EffectQueue"]
-
 # The rest waits for the next turn, so that other services can run.
 MAX_PER_TURN = 100_000
 MAX_TURN_S = 0.04

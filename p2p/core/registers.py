@@ -25,17 +25,18 @@ from itertools import zip_longest
 from typing import assert_never
 
 from mapreduce.system.failpoints import failpoint
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
 from membership.consensus.acceptor import Acceptor
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import RegisterConfig
 from membership.consensus.locks import locks_in
 from membership.consensus.messages import Hearing, RegisterMessage
-from membership.consensus.register import AcceptorId, Change, Group, Record
+from membership.consensus.register import Change, Group, Record
 from membership.consensus.registers import Registers
 from membership.consensus.roll_call import RollCall
 from membership.consensus.vote_format import decode_vote
 from membership.errors import DamagedVote, TooManyProposals, UnknownRegister
-from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.core.queue import EffectQueue
 from p2p.core.table import JobTable
@@ -43,8 +44,6 @@ from p2p.core.unsaved_votes import UnsavedVotes
 from p2p.errors import DataDirectoryUnusable, MalformedFrame, NewerFormat
 from p2p.messages.keys import DISK_META, JOB_KEY
 from p2p.storage.votes import NoRoomForVote, VoteStore, unknown_vote
-
-__all__ = ["JobRegisters"]
 
 
 @dataclass(eq=False, repr=False)

@@ -55,10 +55,8 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.ring import ClockIs
-
-__all__ = ["RingClock"]
 
 ALONE_S: Final = 3.0
 MAJORITY_AFTER_S: Final = 30.0

@@ -14,13 +14,11 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
+from membership.bounds import NodeId
 from membership.swim.effects import Announce, Event, Knock, Persist, Send
-from membership.view import NodeId
 from p2p.messages.roles import Role
 from p2p.messages.shortfall import Shortfall
 from p2p.transport.interface import BulkArrival, Connection
-
-__all__ = ["Effect", "EngineService", "LeftHere", "Origin", "Reply", "Say", "Service", "Timer"]
 
 
 class Origin(Struct, frozen=True):

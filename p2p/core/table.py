@@ -13,8 +13,8 @@ from dataclasses import dataclass
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.packing.specs.spec_secrets import secrets_of
+from membership.bounds import NodeId
 from membership.consensus.register import Record
-from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
@@ -23,8 +23,6 @@ from p2p.messages.paged_records import WinnerPages
 from p2p.messages.specs import unpack_spec
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment
 from p2p.storage.store import Store
-
-__all__ = ["Heard", "JobTable"]
 
 MAX_GONE = 8_192  # a keeper remembers so many expired ids
 

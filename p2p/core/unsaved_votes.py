@@ -31,8 +31,6 @@ from typing import assert_never
 
 from membership.consensus import effects as reg
 
-__all__ = ["UnsavedVotes", "key_of"]
-
 RETRY_S = 1.0
 
 

@@ -22,8 +22,6 @@ from typing import Protocol
 from mapreduce.errors import JobError
 from p2p.errors import PeerError
 
-__all__ = ["Feeds", "Reading", "TooManyFeeds", "TopicReader"]
-
 IDLE_S = 3.0
 RENEW_S = 1.0
 RETRY_S = 0.5

@@ -15,8 +15,6 @@ from p2p.messages.jobs import Follow, JobIs
 from p2p.messages.questions import MembersAre
 from p2p.transport.keys import KeySet
 
-__all__ = ["Observer", "ObservingClient"]
-
 WATCH_LEASE_S = 1.5
 
 

@@ -26,8 +26,6 @@ from p2p.dashboard.topics import JOB_ID, JSON_TOPIC
 from p2p.errors import BadAddress
 from p2p.metrics.families import CONTENT_TYPE
 
-__all__ = ["listen", "serve"]
-
 HOST = "127.0.0.1"
 DEFAULT_PORT = 7780
 MAX_CONNECTIONS = 512

@@ -39,8 +39,6 @@ from p2p.messages.jobs import Follow, JobIs, JobRow, JobView
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.metrics.families import MARKS, SPACE_COUNTERS, Samples
 
-__all__ = ["JOB_ID", "JSON_TOPIC", "Topic"]
-
 JOB_ID = re.compile(r"[0-9a-f]{1,32}")
 JSON_TOPIC = re.compile(rf"ring|peers|jobs|files|history|failures|(trace|status|logs)/{JOB_ID.pattern}")
 

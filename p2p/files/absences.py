@@ -37,11 +37,10 @@ from math import inf
 from typing import Final
 
 from mapreduce.engines.ring.replicas.placement import can_work
-from membership.view import Member, NodeId, View
+from membership.bounds import NodeId
+from membership.view import Member, View
 from p2p.files.returning import Returning
 from p2p.messages.entries import Parting
-
-__all__ = ["DRAINED", "REJOIN_S", "REPAIR_AFTER_META", "REPAIR_AFTER_S", "Absences", "is_drained", "wait_s"]
 
 REPAIR_AFTER_META: Final = "repair_after"  # whole seconds, or `DRAINED`
 DRAINED: Final = "drained"

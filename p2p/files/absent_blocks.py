@@ -24,15 +24,13 @@ from mapreduce.bitmaps import all_below, any_set, in_at_least
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blobs import is_blob
 from p2p.blocks import RingPath
 from p2p.core.context import Context
 from p2p.files.block_replicator import BlockReplicator
 from p2p.files.split_holders import block_ranges
 from p2p.packs import index_of, is_pack, pack_of
-
-__all__ = ["absent_for"]
 
 
 @dataclass(frozen=True, slots=True)

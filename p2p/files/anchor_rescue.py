@@ -29,11 +29,10 @@ from p2p.blocks import AFTER_BYTES, attempt_of, block_count
 from p2p.messages.entries import Entry
 from p2p.storage.block_headers import header_in_order
 from p2p.storage.body_checks import checking_body
-from p2p.storage.segments import FILE_STAGE, WHOLE, DamagedSegment, Header, parse_header, read_header
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import FILE_STAGE, DamagedSegment, Header, parse_header, read_header
 from p2p.storage.store import Store
 from p2p.storage.suspects import MARK, Suspect
-
-__all__ = ["rescuing"]
 
 
 class _Placed(NamedTuple):

@@ -31,8 +31,6 @@ from p2p.storage.segments import FILE_STAGE, DamagedSegment
 from p2p.storage.store import Store
 from p2p.storage.syncing import SYNCING
 
-__all__ = ["AnchorTrimming"]
-
 WASTE_SHARE: Final = 64
 LEAST_WASTE_BYTES: Final = 64 << 10  # more than the header of any part
 QUIET_S: Final = 1.0

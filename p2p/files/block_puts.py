@@ -42,9 +42,9 @@ from msgspec.structs import replace
 from xxhash import xxh3_128_hexdigest
 
 from mapreduce.engines.ring.replicas.closed_ports import is_slow
-from membership.view import NodeId
-from p2p.blocks import MAX_BLOCKS, block_key, block_of, is_file_id
-from p2p.bounds import CHUNK_BYTES, Recent
+from membership.bounds import NodeId
+from p2p.blocks import block_key, block_of, is_file_id
+from p2p.bounds import CHUNK_BYTES, MAX_BLOCKS, Recent
 from p2p.core.context import Context
 from p2p.files.blobs.relatives import equal_block
 from p2p.files.part_blocks import link_to_part, ranges_in_part
@@ -63,7 +63,6 @@ from p2p.transport.interface import Connection
 if TYPE_CHECKING:
     from p2p.files.block_replicator import BlockReplicator
 
-__all__ = ["BlockPuts"]
 
 MAX_FAILED_PUTS = 256
 MAX_UPLOADS = 128

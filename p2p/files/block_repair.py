@@ -26,7 +26,7 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from mapreduce.bitmaps import all_below, in_at_least, is_set, numbers_in
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import attempt_of, run_key
 from p2p.core.context import Context
 from p2p.files.job_inputs import JobInputs
@@ -41,7 +41,6 @@ from p2p.transfers.repair_share import RepairShare
 if TYPE_CHECKING:
     from p2p.files.block_replicator import BlockReplicator
 
-__all__ = ["LOOK_PAUSE_S", "SURPLUS_S", "BlockRepair"]
 
 LOOK_EVERY_S = 5.0
 LOOK_PAUSE_S = 0.2

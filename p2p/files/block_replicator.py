@@ -30,8 +30,8 @@ from mapreduce.bitmaps import all_below, bitmap_bytes, bitmap_from, is_set, numb
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks, without_broken
 from mapreduce.engines.ring.replicas.link_shares import shares_of
 from mapreduce.engines.ring.replicas.placement import blocks_ring, can_work, holders_ring
+from membership.bounds import NodeId
 from membership.ring import Ring
-from membership.view import NodeId
 from p2p.blobs import is_blob
 from p2p.blocks import attempt_of, block_of, is_file_id, targets
 from p2p.core.context import Context
@@ -59,8 +59,6 @@ from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 from p2p.transfers.outgoing import Transfers
 from p2p.transfers.repair_share import room_for_repairs
-
-__all__ = ["BlockReplicator"]
 
 COMPARE_EVERY_S = 5.0
 LEAST_COMPARE_S = 0.5

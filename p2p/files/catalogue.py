@@ -60,29 +60,13 @@ from dataclasses import dataclass, replace
 from hashlib import blake2b
 from math import inf
 
-from mapreduce.records.outputs.listed_files import outputs_around
+from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.system.plain_text import is_plain
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.files.outputs import above, files_of, is_job_file
 from p2p.messages.entries import Entry, NameRow
 from p2p.packs import index_of, pack_of, packed_id
 from p2p.reasons import FileReason
-
-__all__ = [
-    "ARCHIVES",
-    "CACHES",
-    "CLAIM_S",
-    "INPUTS",
-    "LAUNCHES",
-    "REMOVAL_KEPT_S",
-    "STAGING",
-    "WRITE_WITHIN_S",
-    "Catalogue",
-    "archive_name",
-    "is_forgotten",
-    "supersedes",
-    "why_no_name",
-]
 
 INPUTS = ".inputs/"
 """Where `submit` puts the inputs that it uploads, under random names."""

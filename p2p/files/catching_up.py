@@ -18,9 +18,7 @@ from collections.abc import Collection
 from math import inf
 from typing import Final
 
-from membership.view import NodeId
-
-__all__ = ["CatchingUp"]
+from membership.bounds import NodeId
 
 ALONE_S: Final = 0.5
 ALONE_AGAIN_S: Final = 2.5  # after a restart: the others look for a lost peer every two seconds

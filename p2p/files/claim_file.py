@@ -18,8 +18,6 @@ from typing import Final
 
 from mapreduce.system.durable import sync, sync_directory, write_durably
 
-__all__ = ["ClaimFile"]
-
 LARGE_BYTES: Final = 256 << 10
 
 

@@ -17,14 +17,12 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.files.catalogue import Catalogue, is_forgotten, supersedes
 from p2p.files.name_bundles import send_bundled
 from p2p.messages import file_upkeep as u
 from p2p.messages.entries import Entry, NameRow
-
-__all__ = ["Comparisons"]
 
 ASK_AGAIN_S: Final = 1.0
 NO_STATE: Final = b"\xff" * 16  # matches no catalogue, so the receiver sends its names

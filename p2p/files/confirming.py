@@ -40,7 +40,8 @@ from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.core.context import Context
 from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue, supersedes
 from p2p.files.comparing import Comparisons
@@ -50,8 +51,6 @@ from p2p.files.voters import Voters, covers, has_majority, latest
 from p2p.messages import file_upkeep as u
 from p2p.messages.entries import Entry, NameRow, Parting, VoterList
 from p2p.messages.keys import ALONE_META
-
-__all__ = ["Check", "Confirming"]
 
 CHECK_EVERY_S: Final = 5.0
 PAUSE_S: Final = 0.05

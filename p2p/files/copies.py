@@ -20,7 +20,7 @@ from functools import partial
 from math import inf
 
 from mapreduce.bitmaps import is_set
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import attempt_of
 from p2p.core.context import Context
 from p2p.messages.file_upkeep import CopyEqual
@@ -29,8 +29,6 @@ from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 from p2p.transfers.bulk import BulkEvent, Sent
 from p2p.transfers.outgoing import Transfers
-
-__all__ = ["BlockCopies"]
 
 BYTES_AT_A_TIME = 12 << 20  # to one peer: the link stays busy while that peer syncs a block
 OFFER_S = 5.0

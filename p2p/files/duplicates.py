@@ -16,8 +16,6 @@ from p2p.storage.body_checks import Finding
 from p2p.storage.segments import COPY_BYTES, FILE_STAGE
 from p2p.storage.store import Store
 
-__all__ = ["Duplicates"]
-
 STEP_BYTES = 16 << 20  # read in one turn of the loop
 
 

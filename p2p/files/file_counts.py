@@ -14,14 +14,12 @@ from itertools import islice
 from math import inf
 from typing import Final
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files.catalogue import Catalogue
 from p2p.files.holdings import Holdings
 from p2p.messages.entries import Entry
 from p2p.messages.shortfall import FileCounts
 from p2p.packs import is_packed
-
-__all__ = ["FileCounter"]
 
 PAGE_FILES: Final = 4_000
 REUSE_PER_FILE_S: Final = 0.0002

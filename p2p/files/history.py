@@ -37,21 +37,6 @@ from p2p.bounds import MAX_NAME_CHARS
 from p2p.messages.entries import MARK_BYTES, MAX_EARLIER, Entry
 from p2p.messages.file_upkeep import NameClaimed
 
-__all__ = [
-    "CONFLICTS",
-    "after",
-    "are_in_conflict",
-    "eviction",
-    "has_replaced",
-    "has_taken_effect",
-    "marks_of",
-    "prevailing",
-    "renamed",
-    "undoes_removal",
-    "with_history",
-    "withdrawal",
-]
-
 CONFLICTS: Final = ".conflicts/"
 
 

@@ -11,12 +11,10 @@ from collections.abc import Collection, Iterable, Mapping
 from hashlib import blake2b
 
 from mapreduce.bitmaps import all_below, in_at_least, is_set
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.entries import Entry
 from p2p.messages.file_upkeep import FileInUse
 from p2p.packs import by_pack, index_of, is_pack, pack_of
-
-__all__ = ["Holdings", "state_of"]
 
 
 class Holdings:

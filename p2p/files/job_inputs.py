@@ -28,7 +28,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import RingPath, block_count, is_file_id
 from p2p.core.context import Context
 from p2p.core.table import JobTable
@@ -37,8 +37,6 @@ from p2p.messages.file_upkeep import FileInUse, FilesInUse
 from p2p.messages.files import FILES_AT_A_TIME
 from p2p.packs import by_pack, is_pack, is_packed, pack_of
 from p2p.storage.store import Store
-
-__all__ = ["JobInputs", "reused_jobs"]
 
 TELL_EVERY_S: Final = 5.0
 PAUSE_S: Final = 0.25

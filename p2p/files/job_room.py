@@ -15,8 +15,6 @@ from p2p.core.table import JobTable
 from p2p.packs import pack_of
 from p2p.storage.store import Store
 
-__all__ = ["JobRoom", "stored_inputs"]
-
 MAX_JOBS = 64  # the files of further jobs are listed again
 
 

@@ -19,11 +19,9 @@ from mapreduce.engines.protocol.report_limits import MAX_MESSAGE_CHARS, plain
 from mapreduce.errors import JobError
 from mapreduce.records.inputs.machine_files import OwnFile, host_name, list_own_files
 from mapreduce.records.inputs.names import one_line, shown
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.part import JobPart
 from p2p.messages.own_files import ListOwnFiles, MachineRow, OwnFileRow, OwnFilesAre, RemarkRow
-
-__all__ = ["Listings"]
 
 KEEP_S = 30.0
 MAX_RUNNING = 8

@@ -41,7 +41,7 @@ from typing import Final
 
 from mapreduce.system.durable import write_durably
 from mapreduce.system.whole_files import discard, read_bytes
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.files.catalogue import INPUTS
 from p2p.files.comparing import Comparisons
@@ -52,8 +52,6 @@ from p2p.messages import files as f
 from p2p.messages.keys import NAMES_LOST, NAMES_META
 from p2p.messages.shortfall import lost_names_text
 from p2p.reasons import FileReason
-
-__all__ = ["LostNames"]
 
 SUSPECT: Final = "suspect"
 WITNESSES_FILE: Final = "witnesses"

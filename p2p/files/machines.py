@@ -30,12 +30,11 @@ from typing import Final
 from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas import environment_rules
-from membership.view import Member, NodeId, View
+from membership.bounds import NodeId
+from membership.view import Member, View
 from p2p.files.absences import is_drained
 from p2p.messages.own_files import MachineRow
 from p2p.transport.addresses import host_of
-
-__all__ = ["Machines", "absent", "followed", "machine_of", "released", "row_of"]
 
 MAX_ROWS: Final = 1_024  # beyond so many, released rows are dropped first, and then the oldest
 

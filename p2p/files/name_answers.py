@@ -12,7 +12,7 @@ from msgspec import msgpack
 from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import why_no_holder
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.files import outputs
 from p2p.files.block_replicator import BlockReplicator
@@ -21,8 +21,6 @@ from p2p.files.confirming import Confirming
 from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.reasons import FileReason
-
-__all__ = ["NameAnswers"]
 
 ANSWER_BYTES = 256 << 10
 

@@ -14,13 +14,11 @@ from typing import Any, Final
 
 from msgspec import msgpack
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.transport.interface import Connection
-
-__all__ = ["SharedAnswer", "send_bundled"]
 
 LEAST_BUNDLED: Final = 4
 BUNDLE_BYTES: Final = 60 << 10  # less than a large frame (`p2p.peer.large_frames`)

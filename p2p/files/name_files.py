@@ -38,8 +38,6 @@ from p2p.packs import is_packed
 from p2p.storage.disk import is_want_of_ours
 from p2p.storage.syncing import side_by_side
 
-__all__ = ["NameFiles"]
-
 ENDING: Final = ".name"
 SET_ASIDE: Final = ".suspect"
 ENTRY_FORMAT: Final = 2

@@ -26,8 +26,6 @@ from mapreduce.system.durable import sync, sync_directory
 from p2p.messages.entries import Entry
 from p2p.messages.stored import Stored
 
-__all__ = ["DIGEST_BYTES", "NameGroups", "digest_of", "group_number", "unpack_group"]
-
 DIGEST_BYTES: Final = 16
 GROUP_FORMAT: Final = 3  # above those of single entries
 GROUP_ENTRIES: Final = 256

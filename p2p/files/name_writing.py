@@ -25,7 +25,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from mapreduce.errors import Cause
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.files import history
 from p2p.files.catalogue import REMOVAL_KEPT_S, Catalogue, is_forgotten, supersedes
@@ -37,8 +37,6 @@ from p2p.messages import file_upkeep as u
 from p2p.messages.entries import Entry
 from p2p.reasons import FileReason
 from p2p.storage.reserve import DiskReserve, is_disk_full
-
-__all__ = ["NameWriting"]
 
 CLAIMS: Final = "claims"
 

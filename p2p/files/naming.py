@@ -31,7 +31,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import NAMED
 from mapreduce.errors import Cause
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files.catalogue import WRITE_WITHIN_S
 from p2p.files.history import with_history
 from p2p.files.name_bundles import SharedAnswer
@@ -40,8 +40,6 @@ from p2p.messages.file_upkeep import ClaimName, KeepName, NameClaimed, NameKept,
 from p2p.messages.files import FileNamed
 from p2p.reasons import FileReason
 from p2p.transport.interface import Connection
-
-__all__ = ["Named", "Naming", "Namings", "Told"]
 
 ROUND_LIMIT_S = 2.0
 TRIES = 5

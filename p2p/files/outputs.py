@@ -56,25 +56,6 @@ from p2p.files.history import has_replaced
 from p2p.messages.entries import Entry, OutputPart, OutputParts
 from p2p.messages.wire import MAX_CONTROL_BYTES
 
-__all__ = [
-    "DUE_FOR_S",
-    "above",
-    "amended",
-    "amendment_id",
-    "files_of",
-    "is_due",
-    "is_job_file",
-    "is_stripped",
-    "is_too_large",
-    "is_written",
-    "new_files",
-    "output_entry",
-    "part_of",
-    "promise_of",
-    "was_published",
-    "with_folder",
-]
-
 MARK: Final = b"ringreduce.parts"
 DUE_FOR_S: Final = 6 * 24 * 3600.0  # a day less than a removal is kept
 MAX_LIST_BYTES: Final = MAX_CONTROL_BYTES - 8_192  # an entry travels in one frame

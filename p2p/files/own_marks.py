@@ -9,22 +9,14 @@ Probes the disk, through the store.
 
 from __future__ import annotations
 
-from mapreduce.engines.ring.replicas.broken_disks import BROKEN
-from mapreduce.engines.ring.replicas.placement import (
-    DRAINING,
-    FAILING,
-    FULL,
-    KEEPS_RECORDS,
-    can_hold,
-)
+from mapreduce.engines.ring.replicas.broken_disks import BROKEN, FAILING
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, KEEPS_RECORDS, can_hold
 from p2p.core.context import Context
 from p2p.files.lost_names import LostNames
 from p2p.messages.keys import NAMES_META
 from p2p.storage.disk_watch import DiskWatch
 from p2p.storage.full_mark import FullMark
 from p2p.storage.store import Store
-
-__all__ = ["OwnMarks"]
 
 MARKS_EVERY_S = 1.0
 PROBE_DISK_EVERY_S = 30.0

@@ -26,12 +26,11 @@ from math import inf
 from mapreduce.bitmaps import is_set
 from p2p.files.catalogue import Catalogue
 from p2p.packs import index_of, pack_of
+from p2p.storage.entries import WHOLE
 from p2p.storage.packed_blocks import PACK_ATTEMPT, sources_of
-from p2p.storage.segments import FILE_STAGE, WHOLE, DamagedSegment
+from p2p.storage.segments import FILE_STAGE, DamagedSegment
 from p2p.storage.store import Store
 from p2p.storage.syncing import SYNCING
-
-__all__ = ["PackTrimming"]
 
 STEPS_PER_TURN = 16
 

@@ -28,8 +28,6 @@ from p2p.storage.linked_blocks import Linking
 from p2p.storage.segments import Header, known_digest
 from p2p.storage.store import Store
 
-__all__ = ["link_to_part", "ranges_in_part"]
-
 
 def ranges_in_part(store: Store, origin: BlockOrigin) -> list[FileRange]:
     """Return where a block's body is on this peer; nothing if its part is not here."""

@@ -20,7 +20,7 @@ from typing import Any, Final, assert_never
 
 from mapreduce.engines.ring.replicas.placement import lacks_room
 from mapreduce.errors import Cause
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.files.catalogue import INPUTS, STAGING, Catalogue
 from p2p.files.catching_up import CatchingUp
@@ -28,8 +28,6 @@ from p2p.files.confirming import Check, Confirming
 from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.transport.interface import Connection
-
-__all__ = ["HeldQuestions", "Question"]
 
 MAX_HELD: Final = 4_096
 

@@ -55,11 +55,10 @@ from msgspec import Struct
 
 from mapreduce.engines.ring.replicas.broken_disks import without_broken
 from mapreduce.engines.ring.replicas.placement import can_hold, can_work, failing_disks
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_types import RingPeer, key_position
-from membership.view import NodeId, View
-
-__all__ = ["IN_USE_S", "Copy", "Drop", "Item", "Peers", "Wait", "decide"]
+from membership.view import View
 
 IN_USE_S: Final = 120.0  # a surplus copy stays this long after a job has read it, for the next job
 

@@ -33,9 +33,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from membership.view import NodeId
-
-__all__ = ["Returning"]
+from membership.bounds import NodeId
 
 KEEPERS: Final = 3  # of a job with the default number of replicas
 MAX_ABSENT: Final = 1_024  # beyond that, the longest absences are forgotten

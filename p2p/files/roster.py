@@ -22,14 +22,12 @@ from msgspec.structs import asdict, replace
 
 from mapreduce.engines.ring.replicas.environment_rules import host_of
 from mapreduce.system.durable import write_durably
-from membership.bounds import Many
-from membership.view import Member, NodeId, View
+from membership.bounds import Many, NodeId
+from membership.view import Member, View
 from p2p.files import machines
 from p2p.files.absences import wait_s
 from p2p.messages.own_files import MachineRow
 from p2p.messages.shortfall import PeerRow
-
-__all__ = ["Roster", "answering", "row_of"]
 
 FILE: Final = "roster.json"
 FORMAT: Final = 1

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from p2p.files.catalogue import LAUNCHES, Catalogue
 
-__all__ = ["saved_bytes"]
-
 
 def saved_bytes(catalogue: Catalogue, job: str) -> int:
     """Return the size of a script's saved files that stay until they are fetched or removed."""

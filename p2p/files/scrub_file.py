@@ -16,8 +16,6 @@ from msgspec import MsgspecError, Struct, json
 from mapreduce.system.durable import write_durably
 from membership.bounds import Finite
 
-__all__ = ["SCRUB_FILE", "Position", "read_position", "write_position"]
-
 SCRUB_FILE: Final = "scrub.json"
 FORMAT: Final = 1
 

@@ -30,8 +30,6 @@ from p2p.storage.segments import COPY_BYTES
 from p2p.storage.store import Store
 from p2p.transfers.repair_budget import RepairBudget
 
-__all__ = ["SCRUB_PERIOD_S", "Scrubber"]
-
 SCRUB_PERIOD_S = 7 * 86_400.0
 SCRUB_TURN_S = 0.25
 PENDING_PAUSE_S = 0.004  # while a thread reads; short enough to use the whole repair budget

@@ -24,8 +24,9 @@ from mapreduce.engines.ring.replicas.placement import (
     holders_ring,
     with_reserves,
 )
-from mapreduce.records.outputs.listed_files import outputs_around
-from membership.view import Member, NodeId, View
+from mapreduce.records.inputs.value_folders import outputs_around
+from membership.bounds import NodeId
+from membership.view import Member, View
 from p2p.blobs import family_of
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -66,8 +67,6 @@ from p2p.storage.store import Store
 from p2p.transfers.outgoing import Transfers
 from p2p.transfers.repair_budget import RepairBudget
 from p2p.transport.interface import Connection
-
-__all__ = ["RingFiles"]
 
 COMPARE_EVERY_S = 5.0
 # During a put catalogues nearly always differ, and then a comparison reads all names.

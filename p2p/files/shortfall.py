@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from membership.view import Member, NodeId, View
+from membership.bounds import NodeId
+from membership.view import Member, View
 from p2p.core.context import Context
 from p2p.files.block_replicator import BlockReplicator
 from p2p.files.catalogue import Catalogue
@@ -23,8 +24,6 @@ from p2p.messages.jobs import JobView
 from p2p.messages.own_files import MachineRow
 from p2p.messages.shortfall import PeerRow, Shortfall
 from p2p.reasons import Condition
-
-__all__ = ["Shortfalls"]
 
 
 @dataclass(eq=False, repr=False)

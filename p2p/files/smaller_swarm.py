@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from math import inf, nextafter
 from pathlib import Path
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.errors import PeerError
 from p2p.files.catalogue import supersedes
 from p2p.files.name_files import NameFiles
@@ -25,8 +25,6 @@ from p2p.files.voter_file import VoterFile
 from p2p.files.voters import Voters, latest
 from p2p.messages.entries import Parting
 from p2p.storage.directory import NODE_FILE, DataDirectory
-
-__all__ = ["release_voters"]
 
 
 def release_voters(directories: Sequence[Path], count: int) -> None:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 from mapreduce.bitmaps import is_set
 from mapreduce.engines.ring.leader.locality import StoredInput
 from mapreduce.packing.specs.spec import InputSplit
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blobs import is_blob
 from p2p.blocks import RingPath, block_count
 from p2p.packs import index_of, pack_of
@@ -24,7 +24,6 @@ from p2p.packs import index_of, pack_of
 if TYPE_CHECKING:
     from p2p.files.block_replicator import BlockReplicator
 
-__all__ = ["block_ranges", "locate_splits"]
 
 LEAST_BLOB_REPLICAS = 2
 

@@ -36,7 +36,6 @@ from p2p.storage.suspects import Suspect
 if TYPE_CHECKING:
     from p2p.files.block_replicator import BlockReplicator
 
-__all__ = ["SuspectReview"]
 
 REVIEW_EVERY_S = 1.0
 LONGEST_UNREADABLE_PAUSE_S = 30.0

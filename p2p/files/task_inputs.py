@@ -31,12 +31,11 @@ from math import inf
 
 from mapreduce.engines.protocol.effects import RunTask
 from mapreduce.engines.protocol.failures import NO_ROOM
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import InputSplit
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blobs import is_blob
 from p2p.blocks import RingPath, attempt_of, block_count
 from p2p.core.arrivals import JobArrivals
@@ -48,8 +47,6 @@ from p2p.packs import index_of, is_packed, pack_of
 from p2p.storage.segments import FILE_STAGE
 from p2p.tasks.events import BlockWanted
 from p2p.tasks.runner import TaskRunner
-
-__all__ = ["RingInputs"]
 
 TRIES = 8
 # Of one task. A holder's transfers take turns, so with many more, none would arrive in time.

@@ -17,8 +17,6 @@ from msgspec import MsgspecError, Struct, json
 from mapreduce.system.durable import write_durably
 from p2p.files.voters import Remembered
 
-__all__ = ["VoterFile"]
-
 FILE: Final = "voters.json"
 FORMAT: Final = 1
 

@@ -56,11 +56,9 @@ from typing import Final
 
 from msgspec import Struct
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.ring_clock import TOLERANCE_S
 from p2p.messages.entries import Entry, Parting, VoterList
-
-__all__ = ["Remembered", "Voters", "covers", "has_majority", "latest"]
 
 MAX_PARTINGS: Final = 1_024
 SKEW_S: Final = 2 * TOLERANCE_S  # between two peers' ring times

@@ -40,10 +40,10 @@ from typing import Any, Final
 
 from mapreduce.engines.protocol.change_kinds import Fail
 from mapreduce.engines.protocol.changes import changed
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.protocol.report_limits import plain
+from membership.bounds import NodeId
 from membership.consensus.register import Record
-from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.registers import JobRegisters
@@ -56,8 +56,6 @@ from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
-
-__all__ = ["JobFaults"]
 
 AGAIN_S: Final = 1.0
 PAUSE_S: Final = 0.05

@@ -26,8 +26,10 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from mapreduce.engines.ring.replicas.placement import can_work, keepers_ring
-from membership.consensus.register import AcceptorId, Group, majority, next_group
-from membership.view import Member, NodeId, Status, View
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, majority, next_group
+from membership.view import Member, Status, View
 from p2p.core.context import Context
 from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable
@@ -42,8 +44,6 @@ from p2p.jobs.recovery.pair_rules import (
 )
 from p2p.jobs.results.lifetimes import JobLifetimes
 from p2p.messages.keys import DISK_META
-
-__all__ = ["acceptors", "first_group", "is_needed", "next_members", "shortfall", "tell_leavers"]
 
 # The time for a peer's draining status to reach all members.
 NEWS_S = 1.5

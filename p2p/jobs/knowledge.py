@@ -29,11 +29,12 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.worker.worker import Worker
+from membership.bounds import NodeId
 from membership.consensus.register import Group, majority, unchanged
-from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.registers import JobRegisters
@@ -48,8 +49,6 @@ from p2p.jobs.views import MOVES, Waits, quorum_lost, row_of, view_of, with_stag
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY, nodes_of
 from p2p.reasons import Condition
-
-__all__ = ["MAX_ROWS", "NOBODY_ANSWERS", "FinalRecords", "JobKnowledge"]
 
 MAX_ROWS = 1_000
 ALONE = "only one peer keeps its record"

@@ -24,9 +24,10 @@ from mapreduce.packing.specs.job_sizes import is_small
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.plan import LAUNCH_STEP
 from mapreduce.system.failpoints import failpoint
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
 from membership.consensus.register import Fence, Record
-from membership.view import NodeId, View
+from membership.view import View
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -36,8 +37,6 @@ from p2p.core.table import JobTable
 from p2p.files.job_room import stored_inputs
 from p2p.jobs.groups import next_members, tell_leavers
 from p2p.messages.keys import JOB_KEY, nodes_of
-
-__all__ = ["JobLeading"]
 
 HEAL_PAUSE_S = 2.0
 # Leaders of ended jobs cost time in every turn. A worker that has missed an end asks the record keepers.

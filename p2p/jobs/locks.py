@@ -57,11 +57,12 @@ from mapreduce.engines.protocol.record import JobRecord, with_lock_members
 from mapreduce.engines.ring.leader.lock_manager import LockManager, ManagerEffect
 from mapreduce.engines.ring.worker.lock_claims import ClaimsEffect, LockClaims
 from mapreduce.tasks.common.orders import LockAnswer
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.locks import amend, first_table, locks_in
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
+from membership.consensus.register import Group, GroupPlace, Record
 from membership.errors import TooManyProposals, UnknownRegister
-from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.registers import JobRegisters
@@ -71,8 +72,6 @@ from p2p.jobs.leading import JobLeading
 from p2p.messages.keys import LOCK_KEY
 from p2p.tasks import events as t
 from p2p.tasks.runner import TaskRunner
-
-__all__ = ["JobLocks"]
 
 HEAL_PAUSE_S = 2.0
 NOTHING = -1

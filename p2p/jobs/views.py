@@ -13,13 +13,14 @@ from xxhash import xxh3_128_digest
 
 from mapreduce.bitmaps import all_below, is_set
 from mapreduce.engines.protocol.messages import HeldAttempt
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind, StageRecord, Totals, Winner
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind, Totals
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.protocol.tallies import BAD_RECORDS, TASKS, counters_of, summed
 from mapreduce.packing.specs.spec import JobPlan, KeptPart, Reuse
 from mapreduce.plan import CALLS_COUNTER, ENDED_CALLS_COUNTER, FAILED_CALLS_COUNTER, SCRIPT_EXIT_COUNTER
 from mapreduce.reports.traces.live import task_shares, unpack_live
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files.job_inputs import reused_jobs
 from p2p.jobs.results.waiting import stays_until_fetched
 from p2p.messages.jobs import (
@@ -33,19 +34,6 @@ from p2p.messages.jobs import (
     StageView,
 )
 from p2p.reasons import Condition, restart_advice
-
-__all__ = [
-    "MOVES",
-    "Waits",
-    "age_s",
-    "parts_of",
-    "quorum_lost",
-    "row_of",
-    "sums_of",
-    "view_of",
-    "with_stage_share",
-]
-
 
 Waits = tuple[Condition, str]
 """Why a job gets no further, as a code and as a line."""

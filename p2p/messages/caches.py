@@ -16,8 +16,6 @@ from membership.view import Member
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind, exchange
 
-__all__ = ["CACHE_KINDS", "CachePublished", "Publish", "PublishCache", "Upkeep", "merger_of"]
-
 MERGER_TERM_S = 600.0
 
 

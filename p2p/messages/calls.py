@@ -23,41 +23,6 @@ from membership.bounds import Finite, Most, Text, UInt
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, Kind
 
-__all__ = [
-    "CALL_KINDS",
-    "AnswerBatch",
-    "BatchAsked",
-    "BatchBegan",
-    "BatchDeclined",
-    "BatchEnded",
-    "BatchFailed",
-    "BatchReport",
-    "BatchSampled",
-    "CallsLogged",
-    "CallsPrinted",
-    "CarrierHeld",
-    "ChannelClosed",
-    "DropValues",
-    "EndWorkers",
-    "ExitFailed",
-    "ExitWorkPending",
-    "FinishCarrier",
-    "HoldCarriers",
-    "Obstacle",
-    "OfBatches",
-    "OfWorkers",
-    "Packet",
-    "RecallBatch",
-    "RunBatch",
-    "ShowCalls",
-    "Slots",
-    "StopBatch",
-    "ToClient",
-    "ToPeer",
-    "WorkerPrinted",
-    "WorkersEnded",
-]
-
 # ---- frames ------------------------------------------------------------------------------------------------
 
 

@@ -15,8 +15,6 @@ from p2p.messages.pages import PAGE_KINDS
 from p2p.messages.questions import COMMON_KINDS
 from p2p.messages.wire import WireFormat
 
-__all__ = ["Topic", "client_wire_format"]
-
 Topic = Literal[
     "ring",
     "jobs",

@@ -14,20 +14,10 @@ from mapreduce.packing.specs.bounds import Hex, KnownNames, LongText, Path
 from mapreduce.packing.specs.spec import RingOutput
 from mapreduce.records.inputs.names import is_ring
 from membership.bounds import Most, Text, UInt
-from p2p.blocks import BLOCK_BYTES, DIGEST_BYTES, MAX_BLOCKS
+from p2p.blocks import BLOCK_BYTES, DIGEST_BYTES
+from p2p.bounds import MAX_BLOCKS
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind, exchange
-
-__all__ = [
-    "DELIVERY_KINDS",
-    "PARTS_AT_A_TIME",
-    "Deliver",
-    "DeliveredPart",
-    "DeliveryIs",
-    "DescribeParts",
-    "HeldPart",
-    "Publishing",
-]
 
 PARTS_AT_A_TIME = 256
 

@@ -14,19 +14,6 @@ from membership.bounds import Finite, Many, MemberId, Text, UInt
 from p2p.blocks import BLOCK_BYTES, DIGEST_BYTES, block_count
 from p2p.bounds import MAX_BLOCKS, FileId, FileName, Replicas, Version
 
-__all__ = [
-    "MARK_BYTES",
-    "MAX_EARLIER",
-    "Earlier",
-    "Entry",
-    "NameRow",
-    "OutputPart",
-    "OutputParts",
-    "Parting",
-    "VoterList",
-]
-
-
 MARK_BYTES = 8
 MAX_EARLIER = 64
 Earlier = Annotated[bytes, Meta(max_length=MARK_BYTES * MAX_EARLIER)]

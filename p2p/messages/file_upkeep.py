@@ -43,34 +43,6 @@ from p2p.messages.files import FILE_QUESTION_KINDS, FILES_AT_A_TIME, MAX_HEADER_
 from p2p.messages.wire import among_peers
 from p2p.reasons import FileReason
 
-__all__ = [
-    "FILE_KINDS",
-    "FILE_PEER_KINDS",
-    "NAMES_AT_A_TIME",
-    "AskBlocks",
-    "AskNames",
-    "BlocksMapped",
-    "CheckNames",
-    "ClaimName",
-    "CompareBlocks",
-    "CompareNames",
-    "CopyEqual",
-    "DropPut",
-    "FileInUse",
-    "FilesInUse",
-    "HeldFile",
-    "HoldsBlocks",
-    "KeepName",
-    "NameBundle",
-    "NameClaimed",
-    "NameKept",
-    "NamesChecked",
-    "NamesHere",
-    "PutsGoOn",
-    "UnclaimName",
-    "VoterReport",
-]
-
 MAX_NAME_ROWS = 1_000  # that a message may hold
 
 NAMES_AT_A_TIME = MAX_NAME_ROWS

@@ -57,49 +57,6 @@ from p2p.messages.wire import exchange
 from p2p.packs import MAX_PACKED_FILES
 from p2p.reasons import FileReason
 
-__all__ = [
-    "BLOB_BLOCKS_AT_A_TIME",
-    "FILES_AT_A_TIME",
-    "FILE_QUESTION_KINDS",
-    "LONGEST_PATIENCE_S",
-    "MAX_EXCERPT_PAGES",
-    "PAGE_BYTES",
-    "TARGET_LISTS_AT_A_TIME",
-    "AbandonPut",
-    "AbsentForgotten",
-    "AskBlobs",
-    "AskExcerpt",
-    "AskFile",
-    "AskFiles",
-    "AskHolders",
-    "AskMany",
-    "AskTargets",
-    "BeginPut",
-    "BlobRange",
-    "BlobsLack",
-    "BlockOrigin",
-    "BlockPut",
-    "Excerpt",
-    "FileIs",
-    "FileNamed",
-    "FileRow",
-    "FilesAre",
-    "ForgetAbsent",
-    "HoldersAre",
-    "ManyAre",
-    "ManyNamed",
-    "NameFile",
-    "NameIs",
-    "NameMany",
-    "PutAbandoned",
-    "PutBegun",
-    "PutBlock",
-    "ScarceBlock",
-    "TargetRow",
-    "TargetsAre",
-]
-
-
 TARGET_LISTS_AT_A_TIME = 1_000
 FILES_AT_A_TIME = 1_000
 BLOB_BLOCKS_AT_A_TIME = 1_000

@@ -26,21 +26,6 @@ from p2p.messages.jobs import JobRow, JobView, PartRow, PartSums
 from p2p.messages.wire import among_peers
 from p2p.reasons import SubmitReason
 
-__all__ = [
-    "INQUIRY_KINDS",
-    "EndJob",
-    "FetchSegment",
-    "FindJobs",
-    "JobRead",
-    "JobsFound",
-    "NotHeld",
-    "PartsRead",
-    "ReadJob",
-    "ReadParts",
-    "Vet",
-    "Vetted",
-]
-
 
 class Vet(Struct, frozen=True, kw_only=True, array_like=True):
     """Could you run this job? The spec itself, or "" if it is to be fetched from me."""

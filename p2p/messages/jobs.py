@@ -42,45 +42,6 @@ from p2p.messages.shortfall import Shortfall
 from p2p.messages.wire import Kind, exchange
 from p2p.reasons import Condition, SubmitReason
 
-__all__ = [
-    "CHUNK_BYTES",
-    "QUESTION_KINDS",
-    "ROWS_AT_A_TIME",
-    "AmendTrace",
-    "AskJobs",
-    "AskLargest",
-    "AskLogs",
-    "AskParts",
-    "BlocksReleased",
-    "CancelJob",
-    "Cancelled",
-    "FindPart",
-    "Follow",
-    "JobIs",
-    "JobRow",
-    "JobView",
-    "JobsAre",
-    "LargestAre",
-    "LogEntry",
-    "LogsAre",
-    "PartChunk",
-    "PartFound",
-    "PartRange",
-    "PartRow",
-    "PartSums",
-    "PartsAre",
-    "ReadPart",
-    "ReleaseBlocks",
-    "RunningView",
-    "StageView",
-    "Submit",
-    "Submitted",
-    "TraceAmended",
-    "Upload",
-    "Uploaded",
-]
-
-
 CHUNK_BYTES = 512 << 10
 ROWS_AT_A_TIME = 2_000
 SMALL_PART_BYTES = 4 << 10

@@ -10,19 +10,6 @@ from p2p.bounds import Chunk, FileId, FileName
 from p2p.messages.roles import Role
 from p2p.messages.wire import exchange
 
-__all__ = [
-    "ATTEMPT_BYTES",
-    "KEPT_KINDS",
-    "MAX_SEARCH_KEYS",
-    "AskKeptJob",
-    "AskKeptSize",
-    "FindKept",
-    "IndexRow",
-    "KeptFound",
-    "KeptJobIs",
-    "KeptSizeIs",
-]
-
 ATTEMPT_BYTES = 8
 MAX_SEARCH_KEYS = 16_384
 

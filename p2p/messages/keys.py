@@ -6,20 +6,9 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from membership.consensus.register import AcceptorId
-    from membership.view import NodeId
+    from membership.bounds import NodeId
+    from membership.consensus.acceptor_id import AcceptorId
 
-__all__ = [
-    "ALONE_META",
-    "DISK_META",
-    "GIVEN_UP_META",
-    "JOB_KEY",
-    "LOCK_KEY",
-    "NAMES_LOST",
-    "NAMES_META",
-    "SPEC_ATTEMPT",
-    "nodes_of",
-]
 
 JOB_KEY = "job/"
 LOCK_KEY = "locks/"

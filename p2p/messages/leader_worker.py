@@ -14,8 +14,6 @@ from p2p.messages.paged_records import PagedRecord, WinnerPages, is_large, paged
 from p2p.messages.stored import Stored, format_of
 from p2p.messages.wire import among_peers
 
-__all__ = ["JOB_KINDS", "MAX_RECORD_BYTES", "pack_record", "unpack_head", "unpack_record"]
-
 MAX_RECORD_BYTES = 512 << 10  # without pages
 RECORD_FORMAT = 1
 PAGED_FORMAT = 2

@@ -11,8 +11,6 @@ from membership.bounds import Few, Many, MemberId, Text, UInt
 from p2p.messages.roles import Role
 from p2p.messages.wire import exchange
 
-__all__ = ["OWN_FILE_KINDS", "ListOwnFiles", "MachineRow", "OwnFileRow", "OwnFilesAre", "RemarkRow"]
-
 _Bytes = Annotated[bytes, Meta(max_length=64 << 10)]
 """Paths travel as the file system has them: not all are text."""
 

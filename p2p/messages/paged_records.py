@@ -16,13 +16,12 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.record import JobRecord, PackedUses, RecordHead, StageRecord, Tape, Winner
-from mapreduce.packing.specs.bounds import MAX_STEPS, MAX_TASKS, Index, Int64
+from mapreduce.packing.specs.bounds import Index, Int64
 from mapreduce.packing.specs.spec import PackedColumn
+from mapreduce.plan import MAX_STEPS, MAX_TASKS
 from membership.bounds import MAX_PAGED_BYTES, PAGE_BREAK, Few, Most, Paged
 from p2p.bounds import Recent
 from p2p.messages.stored import Stored
-
-__all__ = ["PagedRecord", "WinnerPages", "is_large", "paged", "whole"]
 
 ITEMS_PER_PAGE: Final = 256
 # Pages cost a round trip and a sync. Below this size, it is cheaper to send and write everything.

@@ -41,17 +41,6 @@ from membership.bounds import MAX_PAGED_BYTES, PAGE_BREAK, Many
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, Kind
 
-__all__ = [
-    "MAX_ASKED_PAGES",
-    "MAX_MESSAGE_BYTES",
-    "PAGE_KINDS",
-    "AskPages",
-    "PageMessage",
-    "PagedFrame",
-    "PagesAre",
-    "pages_of",
-]
-
 MAX_PAGE_BYTES: Final = 64 << 10
 MAX_PAGES: Final = 32_768  # their digests fit into a frame
 MAX_ASKED_PAGES: Final = 256

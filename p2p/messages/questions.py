@@ -20,9 +20,6 @@ from p2p.messages.roles import Role
 from p2p.messages.shortfall import Shortfall
 from p2p.messages.wire import Kind, exchange
 
-__all__ = ["COMMON_KINDS", "AskMembers", "MembersAre", "Refused"]
-
-
 _Counts = Annotated[Mapping[Text, UInt], Meta(max_length=4_096)]
 
 

@@ -61,36 +61,6 @@ from msgspec import Meta, Struct
 from mapreduce.packing.specs.bounds import Int64
 from membership.bounds import Many, Most, Text, UInt
 
-__all__ = [
-    "BLOCK_BYTES",
-    "MAX_ASKED_BYTES",
-    "MAX_QUESTIONS",
-    "PAGE_NODES",
-    "VERSION_BYTES",
-    "Answer",
-    "AskBlocks",
-    "AskListing",
-    "AskName",
-    "Blocks",
-    "Found",
-    "FromMount",
-    "Listing",
-    "Mounted",
-    "NeedsCopy",
-    "Node",
-    "NodeKind",
-    "Question",
-    "ReadFailed",
-    "ReadonlyPath",
-    "ReadsWaiting",
-    "Refused",
-    "Stale",
-    "ToMount",
-    "Unread",
-    "Wanted",
-    "WriteRefused",
-]
-
 BLOCK_BYTES = 64 << 10  # only a file's last block is shorter
 VERSION_BYTES = 16
 PAGE_NODES = 2_048

@@ -11,8 +11,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-__all__ = ["Refusals"]
-
 LEAST_PAUSE_S = 1.0
 LONGEST_PAUSE_S = 600.0
 

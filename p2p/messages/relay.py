@@ -14,8 +14,6 @@ from membership.bounds import Many, UInt
 from p2p.messages.readonly import BLOCK_BYTES, VERSION_BYTES, Unread
 from p2p.messages.wire import among_peers
 
-__all__ = ["RELAY_KINDS", "AskRelay", "Block", "Relayed"]
-
 
 class Block(Struct, frozen=True, array_like=True, gc=False):
     """A block of one version of a file."""

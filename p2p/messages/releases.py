@@ -47,17 +47,6 @@ from p2p.messages.questions import Refused
 from p2p.messages.roles import Role
 from p2p.messages.wire import WireFormat
 
-__all__ = [
-    "COMMON_VERSION",
-    "ENDINGS",
-    "LATER_RELEASE",
-    "UPGRADE_CLIENT",
-    "UPGRADE_PEERS",
-    "in_version",
-    "is_work",
-    "refusal_of_client",
-]
-
 COMMON_VERSION: Final = 3
 
 LATER_RELEASE: Final = "later_release"

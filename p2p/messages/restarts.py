@@ -19,8 +19,6 @@ from membership.bounds import Few, MaybeNode, Text, UInt
 from p2p.messages.roles import Role
 from p2p.messages.wire import exchange
 
-__all__ = ["RESTART_KINDS", "JobRestarted", "RestartJob"]
-
 
 class RestartJob(Struct, frozen=True, kw_only=True, array_like=True):
     """Declare the job's silent record keepers permanently lost, and continue without them."""

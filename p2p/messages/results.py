@@ -17,24 +17,10 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from mapreduce.packing.specs.bounds import MAX_STEPS, MAX_TASKS, Hex, JobId, LongText, Stage
+from mapreduce.packing.specs.bounds import Hex, JobId, LongText, Stage
+from mapreduce.plan import MAX_STEPS, MAX_TASKS
 from membership.bounds import Finite, Many, MaybeNode, UInt
 from p2p.messages.wire import among_peers
-
-__all__ = [
-    "RECORD_ATTEMPT",
-    "RESULT_KINDS",
-    "AskResultCopies",
-    "CheckResult",
-    "CopyOutcome",
-    "CopyPart",
-    "KeepParts",
-    "KeepRecord",
-    "Released",
-    "ResultCopiesAre",
-    "TimeIsOver",
-]
-
 
 RECORD_ATTEMPT: Final = 0
 """Stands for the record in `CopyOutcome`. No part has this attempt."""

@@ -16,24 +16,6 @@ from p2p.messages.questions import AskMembers
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind, exchange
 
-__all__ = [
-    "RING_KINDS",
-    "AskDrain",
-    "AskScrub",
-    "AskWhere",
-    "AskWhy",
-    "ClockIs",
-    "DrainIs",
-    "Happened",
-    "Question",
-    "ScrubIs",
-    "Story",
-    "Watch",
-    "WhereIs",
-    "WhyIs",
-    "WhyLine",
-]
-
 
 class AskWhere(Struct, frozen=True, kw_only=True, array_like=True):
     """Which peers own this key, the first `count` of them?"""

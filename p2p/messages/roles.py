@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import enum
 
-__all__ = ["Role"]
-
 
 class Role(enum.IntEnum):
     """The permissions of a connection to a peer."""

@@ -7,8 +7,6 @@ from msgspec import Struct
 from membership.bounds import Few, MemberId, Most, Text, UInt
 from p2p.bounds import FileName
 
-__all__ = ["FileCounts", "PeerRow", "Shortfall", "lost_names_text"]
-
 
 def lost_names_text(node: str) -> str:
     """Say why a peer's names are in doubt, and what to do (`p2p.files.lost_names`)."""

@@ -15,8 +15,6 @@ from mapreduce.packing.user_code.inherited.preamble import without_setup
 from mapreduce.plan import CACHE_TABLES
 from p2p.messages.stored import Stored
 
-__all__ = ["MAX_SPEC_BYTES", "are_alike", "pack_spec", "spec_digest", "unpack_spec"]
-
 MAX_SPEC_BYTES = 128 << 20
 SPEC_FORMAT = 16
 """Grows with `membership.features.LEVEL`, so that no release misreads a later one's spec."""

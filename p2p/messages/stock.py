@@ -20,8 +20,6 @@ from msgspec.msgpack import encode
 
 from p2p.messages.shares import BUCKETS, Entry, EntryKind
 
-__all__ = ["bucket_of", "digests_of", "equal_buckets", "unconfirmed"]
-
 DIGEST_BYTES = 16
 _KEPT_KINDS = (EntryKind.FILE, EntryKind.FOLDER)
 

@@ -31,8 +31,6 @@ from msgspec import DecodeError, MsgspecError, Raw, Struct, ValidationError
 
 from p2p.errors import MalformedFrame, NewerFormat
 
-__all__ = ["Stored", "format_of"]
-
 MARK: Final = 0xC1
 
 StructT = TypeVar("StructT", bound=Struct)

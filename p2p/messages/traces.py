@@ -24,23 +24,6 @@ from p2p.messages.jobs import AmendTrace
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind, exchange
 
-__all__ = [
-    "MAX_HELD",
-    "TRACE_KINDS",
-    "AskHeld",
-    "AskHistory",
-    "AskOutput",
-    "AskTrace",
-    "HeldIs",
-    "HistoryIs",
-    "OutputIs",
-    "OutputRow",
-    "PassAmendment",
-    "PullTrace",
-    "Sizes",
-    "TracePiece",
-]
-
 MAX_HELD = 16_384
 
 Sizes = Many[tuple[UInt, UInt]]

@@ -50,18 +50,6 @@ from membership.features import LEVEL
 from p2p.errors import MalformedFrame, NotOurFrame, OversizedFrame, UnknownMessage, WrongVersion
 from p2p.messages.roles import Role
 
-__all__ = [
-    "MAX_CONTROL_BYTES",
-    "PROTOCOL_VERSION",
-    "Envelope",
-    "Kind",
-    "WireFormat",
-    "among_peers",
-    "exchange",
-    "peek_version",
-    "speaking_peer",
-]
-
 PROTOCOL_VERSION = LEVEL  # see `p2p.messages.releases`
 MAX_CONTROL_BYTES = 1024 * 1024
 

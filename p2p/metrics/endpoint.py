@@ -25,8 +25,6 @@ from p2p.metrics.families import CONTENT_TYPE, Samples
 from p2p.metrics.tokens import bearer_of, matches
 from p2p.transport.addresses import HostPort
 
-__all__ = ["MetricsEndpoint"]
-
 SNAPSHOT_EVERY_S = 1.0
 MAX_CONNECTIONS = 32  # one more closes the oldest
 MAX_REQUEST_BYTES = 16 << 10

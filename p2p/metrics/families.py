@@ -13,8 +13,8 @@ from prometheus_client import generate_latest
 from prometheus_client.metrics_core import Metric
 
 from mapreduce.engines.protocol.outcome import JobStatus
-from mapreduce.engines.ring.replicas.broken_disks import broken_disks
-from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+from mapreduce.engines.ring.replicas.broken_disks import FAILING, broken_disks
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 from mapreduce.reports.traces.run_summary import FAILURES, REPLACED
 from mapreduce.system.plain_text import plain_lines
 from membership.features import release_of
@@ -23,8 +23,6 @@ from p2p.messages.jobs import JobRow, JobView
 from p2p.messages.questions import MembersAre
 from p2p.messages.shortfall import Shortfall
 from p2p.reasons import Condition
-
-__all__ = ["CONTENT_TYPE", "HELP", "MARKS", "PREFIX", "SPACE_COUNTERS", "Samples"]
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 PREFIX = "ringreduce_"

@@ -11,8 +11,6 @@ from pathlib import Path
 
 from p2p.errors import BadConfig
 
-__all__ = ["bearer_of", "matches", "new_token", "token_in"]
-
 # Only characters that need no quoting in a URL, a header or a cookie.
 _TOKEN = re.compile(rb"[A-Za-z0-9._~-]{16,256}")
 _READ_BYTES = 1_024

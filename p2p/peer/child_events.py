@@ -8,8 +8,6 @@ from mapreduce.engines.protocol.failures import blame_disk
 from p2p.peer.parts import EngineParts
 from p2p.tasks import events as t
 
-__all__ = ["route_child_event"]
-
 
 def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> None:
     """Take a child's news of its attempt, or of a job that it has checked."""

@@ -16,13 +16,12 @@ Pure: time comes as an argument.
 from __future__ import annotations
 
 from mapreduce.system.plain_text import some_of
-from membership.view import NodeId, View
+from membership.bounds import NodeId
+from membership.view import View
 from p2p.bounds import Recent
 from p2p.messages.files import BeginPut, NameFile, NameMany
 from p2p.messages.jobs import Submit
 from p2p.messages.releases import UPGRADE_PEERS
-
-__all__ = ["CUT_OFF", "REFUSED_MEANWHILE", "OtherReleases"]
 
 CUT_OFF = "cut-off"
 """The kind of refusal."""

@@ -15,8 +15,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 
-__all__ = ["DeadlineCache"]
-
 REUSE_S = 0.02
 
 

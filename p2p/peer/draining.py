@@ -19,15 +19,13 @@ from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import can_hold
 from mapreduce.system.plain_text import counted
+from membership.bounds import NodeId
 from membership.swim.swim import Swim
-from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.service import Effect, EngineService, LeftHere, Origin, Reply, Say, Service
 from p2p.files.absences import DRAINED, REPAIR_AFTER_META
 from p2p.messages.ring import AskDrain, DrainIs
 from p2p.transport.interface import Connection
-
-__all__ = ["Draining"]
 
 MAX_PASSED_ON = 256
 TASKS_LIMIT_S = 20.0

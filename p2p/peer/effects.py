@@ -19,17 +19,14 @@ from typing import TYPE_CHECKING, assert_never
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.failures import NO_ROOM, NOT_HELD
 from mapreduce.engines.protocol.messages import HeldGroup, Piece
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.errors import Cause
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.segments import SPEC_STAGE, Covers
 from p2p.transfers import bulk as b
 
 if TYPE_CHECKING:
     from p2p.peer.parts import EngineParts
-
-__all__ = ["EffectPerformer"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -31,10 +31,10 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.lock_protocol import HasLocks, WantLocks
 from mapreduce.system.failpoints import on_hearing
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
-from membership.view import NodeId
 from p2p.answers.part_reads import PartReads
 from p2p.core.data_ports import LinkSaturated, ProbeUnanswered
 from p2p.core.service import Effect, LeftHere, Origin
@@ -66,8 +66,6 @@ from p2p.transfers.inbound import Answer, NotReadable, Received, Stored
 from p2p.transfers.link_meter import NO_SESSION
 from p2p.transport.addresses import host_of
 from p2p.transport.interface import BulkArrival, Connection
-
-__all__ = ["PeerEngine"]
 
 HOUSEKEEPING_S = 1.0
 WARM_AFTER_S = 0.3

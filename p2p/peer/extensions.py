@@ -33,9 +33,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mapreduce.engines.protocol.effects import RunTask
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.tasks.common.orders import ScriptAnswer
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.part import JobPart
 from p2p.messages.calls import CarrierHeld, ChannelClosed, Packet
 from p2p.messages.relay import AskRelay, Relayed
@@ -49,7 +49,6 @@ if TYPE_CHECKING:
     from p2p.extensions.shares.peer.parts import ShareParts
     from p2p.peer.parts import EngineParts
 
-__all__ = ["Extensions", "remove_leftovers"]
 
 _SHARES = ("share-*", "*/attempts/*/*/share-*")  # of pools, and of detached scripts
 

@@ -26,15 +26,12 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from membership.bounds import MemberId
+from membership.bounds import MemberId, NodeId
 from membership.swim.swim import Swim
-from membership.view import NodeId
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind
 from p2p.transport.addresses import bulk_address
 from p2p.transport.interface import MAX_BULK_BYTES, BulkArrival, Transport
-
-__all__ = ["FORWARD_KIND", "FORWARD_ROOM", "Forward", "Forwarding", "is_link_idle", "send_chunk"]
 
 HELD_BYTES: Final = 16 << 20
 LINK_HELD_BYTES: Final = HELD_BYTES // 4  # any one message fits

@@ -8,15 +8,14 @@ from math import inf
 from mapreduce.bitmaps import numbers_in
 from mapreduce.engines.ring.replicas.placement import DRAINING, can_hold
 from mapreduce.system.plain_text import some_of
-from membership.view import NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Status
 from p2p.core.service import LeftHere
 from p2p.files.catalogue import INPUTS
 from p2p.jobs.groups import is_needed
 from p2p.jobs.results.waiting import stays_until_fetched
 from p2p.packs import is_pack, packed_id
 from p2p.peer.parts import EngineParts
-
-__all__ = ["Handover"]
 
 SCRIPTS_LIMIT_S = 12.0  # of the 20 s that a peer has after SIGTERM
 

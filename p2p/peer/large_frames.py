@@ -32,8 +32,6 @@ from p2p.transfers.pace import SLOWEST_BYTES_PER_S
 from p2p.transport.addresses import bulk_address, host_of
 from p2p.transport.interface import Arrival, BulkArrival, Transport
 
-__all__ = ["LargeFrames", "frame_in"]
-
 LARGE_BYTES: Final = 64 << 10
 LARGE_IF_SLOW_BYTES: Final = 8 << 10
 PLAIN = b"frame"

@@ -26,6 +26,7 @@ from math import inf
 from typing import assert_never
 
 from mapreduce.engines.protocol.messages import Offer
+from membership.bounds import NodeId
 from membership.consensus.messages import Accept, Birth, Promise
 from membership.swim.effects import (
     Announce,
@@ -40,7 +41,6 @@ from membership.swim.effects import (
     Send,
 )
 from membership.swim.swim import Swim
-from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.service import Effect, EngineService, Origin, Reply, Say, Service
 from p2p.errors import (
@@ -79,8 +79,6 @@ from p2p.transport.interface import (
     Transport,
 )
 from p2p.transport.paged_frames import PagedFrames
-
-__all__ = ["Peer"]
 
 FRAMES_PER_TURN = 256
 BULK_PER_TURN = 8  # of up to a megabyte each: about as long as a turn should take

@@ -9,8 +9,6 @@ from membership.swim.messages import Message
 from membership.swim.swim import Swim
 from p2p.core.service import Effect, Origin, Service
 
-__all__ = ["MembershipService"]
-
 
 class MembershipService(Service):
     """Runs a `Swim` as a service."""

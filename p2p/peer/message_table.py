@@ -45,8 +45,6 @@ from p2p.messages.wire import Kind, WireFormat, among_peers
 from p2p.peer.forwarding import FORWARD_KIND
 from p2p.transfers.inbound import NotReadable, Received, Stored
 
-__all__ = ["KINDS", "wire_format"]
-
 KINDS: tuple[Kind, ...] = (
     *among_peers(
         (1, swim.Ping),

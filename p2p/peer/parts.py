@@ -15,16 +15,16 @@ from pathlib import Path
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.lock_protocol import PauseJob, ResumeJob
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.ring.leader.locality import StoredInput
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.specs.spec import InputSplit, JobEnvironment, RingCache
 from mapreduce.reports.traces.archive import Archive
 from mapreduce.system.resources import Resources
+from membership.bounds import NodeId
 from membership.consensus.config import RegisterConfig
 from membership.swim.swim import Swim
-from membership.view import NodeId
 from p2p.answers.kept import KeptQueries
 from p2p.answers.kept_search import KeptSearch
 from p2p.answers.queries import Gatherings, JobList, ResultQueries
@@ -86,8 +86,6 @@ from p2p.traces.replicator import TraceReplicator
 from p2p.transfers.bulk import Bulk
 from p2p.transfers.outgoing import Transfers
 from p2p.transport.addresses import host_of
-
-__all__ = ["EngineParts", "OwnLimits"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

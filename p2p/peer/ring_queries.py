@@ -13,11 +13,12 @@ from functools import partial
 from math import ceil, inf
 from typing import Any, assert_never
 
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.swim import effects as events
 from membership.swim.effects import Event
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId
+from membership.view import Member
 from p2p.core.service import Effect, EngineService, Origin, Reply, Service
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.ring import (
@@ -34,8 +35,6 @@ from p2p.messages.ring import (
 from p2p.messages.shortfall import Shortfall
 from p2p.peer.cut_off import OtherReleases
 from p2p.transport.interface import Connection
-
-__all__ = ["RingQueries", "describe"]
 
 MAX_WATCHERS = 64
 MAX_LEASE_S = 60.0

@@ -14,8 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 
-__all__ = ["LONG_TURN_S", "Turns"]
-
 LONG_TURN_S = 0.5
 
 

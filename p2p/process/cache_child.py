@@ -12,8 +12,6 @@ from mapreduce.packing.specs.spec import RingCache
 from p2p.messages.deliveries import DeliveryIs
 from p2p.process.deliveries import IDLE_S, DeliveryProcess
 
-__all__ = ["CacheChild", "Start"]
-
 LOOK_EVERY_S = 0.05
 
 Start = Callable[[bytes], DeliveryProcess]

@@ -44,9 +44,9 @@ from mapreduce.engines.ring.replicas.placement import can_hold, lacks_room
 from mapreduce.packing.specs.spec import RingCache
 from mapreduce.plan import CACHE_FULL_FILE
 from mapreduce.system.whole_files import discard
+from membership.bounds import NodeId
 from membership.swim.effects import Event, MemberDied, MemberJoined, MemberLeft, MemberReturned
 from membership.swim.swim import Swim
-from membership.view import NodeId
 from p2p.bounds import Recent
 from p2p.core.service import Effect, Origin, Reply, Service
 from p2p.messages.caches import CachePublished, Publish, PublishCache, Upkeep, merger_of
@@ -56,8 +56,6 @@ from p2p.process.cache_child import CacheChild, Start
 from p2p.process.deliveries import DeliveryProcess
 from p2p.storage.spools import Spools
 from p2p.transport.keys import KeySet, Token
-
-__all__ = ["CacheService"]
 
 PUBLISH_EVERY_S = 40.0  # the rest of the promised minute is for the put
 HURRIED_EVERY_S = 5.0

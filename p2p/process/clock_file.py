@@ -33,8 +33,6 @@ from membership.bounds import Finite
 from p2p.core.ring_clock import TOLERANCE_S, RingClock
 from p2p.core.service import Effect, Timer
 
-__all__ = ["ClockFile", "boot_id", "clock_of"]
-
 FILE: Final = "clock.json"
 FORMAT: Final = 1
 BOOT_ID: Final = "/proc/sys/kernel/random/boot_id"

@@ -12,16 +12,14 @@ from mapreduce.needs import MAX_NAMES
 from mapreduce.system.machine import MIN_MEMORY_BYTES, room_for_tasks, warn_if_memory_is_not_enforced
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.resources import Resources, find_resources
-from membership.ring import MAX_WEIGHT
 from membership.swim.config import LAN, LOCAL, WAN, SwimConfig
+from membership.view import MAX_WEIGHT
 from p2p.blobs import CACHE_BYTES
 from p2p.errors import BadConfig, NameNotResolved
 from p2p.files.absences import REPAIR_AFTER_S
 from p2p.process.own_address import default_bulk_port, is_loopback_by_accident, refuse_loopback, resolve_own
 from p2p.transport.addresses import HostPort, outbound_host, parse_address, resolve
 from p2p.transport.key_source import KeySource
-
-__all__ = ["DURABILITIES", "PROFILES", "SAFE", "PeerConfig"]
 
 PROFILES: Mapping[str, SwimConfig] = {"local": LOCAL, "lan": LAN, "wan": WAN}
 SAFE = "safe"

@@ -36,8 +36,6 @@ from p2p.messages.deliveries import Deliver, DeliveryIs, Publishing
 from p2p.messages.roles import Role
 from p2p.transport.keys import KeySet, Token
 
-__all__ = ["DeliveryService"]
-
 MAX_RUNNING = 16
 MAX_OWN = 2  # of those, begun without a client
 MAX_REMEMBERED = 1_000

@@ -18,8 +18,6 @@ from p2p.errors import PeerError
 from p2p.transport import keys
 from p2p.transport.keys import KeySet
 
-__all__ = ["KeyFile"]
-
 LOOK_EVERY_S = 2.0
 
 

@@ -22,8 +22,6 @@ from p2p.core.service import Effect, Timer
 from p2p.errors import BadAddress
 from p2p.transport.addresses import parse_address
 
-__all__ = ["KnownPeers", "known_peers"]
-
 FILE = "peers.json"
 FORMAT = 1
 MAX_PEERS = 16

@@ -8,12 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.peer.handover import Handover
 from p2p.peer.parts import EngineParts
 from p2p.transport.keys import KeySet
-
-__all__ = ["RollCall", "may_hold_last_copy"]
 
 RollCall = Callable[[KeySet, Sequence[str]], list[NodeId]]
 """Returns the ids of the peers that answer at some addresses."""

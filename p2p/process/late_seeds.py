@@ -16,8 +16,6 @@ from p2p.core.service import Effect, Timer
 from p2p.errors import NameNotResolved
 from p2p.transport.addresses import parse_address, resolve
 
-__all__ = ["LateSeeds"]
-
 RETRY_S = 5.0
 
 

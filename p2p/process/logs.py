@@ -15,8 +15,6 @@ from typing import Final
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import plain
 
-__all__ = ["JSON", "TEXT", "peer_logger"]
-
 TEXT: Final = "text"
 JSON: Final = "json"
 MAX_LINE_BYTES: Final = 4_000  # below PIPE_BUF: a pipe that is ready takes it whole

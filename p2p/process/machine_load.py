@@ -8,8 +8,6 @@ from math import inf
 
 from mapreduce.system.machine import available_memory_bytes
 
-__all__ = ["MachineLoad"]
-
 PAUSE_S = 1.0
 _IDLE_FIELDS = slice(3, 5)  # of the first line of /proc/stat: idle, iowait
 _OWN_FIELDS = 8  # the guest times behind them are counted twice

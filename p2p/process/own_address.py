@@ -8,8 +8,6 @@ from p2p.errors import BadConfig
 from p2p.transfers.short_circuit import is_this_machine
 from p2p.transport.addresses import HostPort, outbound_host, parse_address, resolve
 
-__all__ = ["default_bulk_port", "is_loopback_by_accident", "refuse_loopback", "resolve_own"]
-
 
 def is_loopback_by_accident(text: str, resolved: HostPort) -> bool:
     """Whether a machine's name has resolved to loopback, as its own name does on Debian and Ubuntu."""

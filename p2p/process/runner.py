@@ -37,7 +37,7 @@ from membership.consensus.config import LAN_REGISTER, LOCAL_REGISTER
 from membership.features import said_of_us
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
-from membership.view import Member
+from membership.view import BULK_PORT_META, Member
 from p2p.answers.part_descriptions import PartDescriptions
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Service
@@ -79,13 +79,11 @@ from p2p.storage.store import Store
 from p2p.storage.syncing import SyncThread
 from p2p.storage.unnamed import adopt, mark_disposable, review_earlier, unmark, unnamed_folder
 from p2p.storage.votes import VoteStore
-from p2p.transport.addresses import BULK_PORT_META, HostPort, parse_address, resolve
+from p2p.transport.addresses import HostPort, parse_address, resolve
 from p2p.transport.interface import Transport
 from p2p.transport.keys import DEFAULT_CLUSTER, default_directory
 from p2p.transport.tunnel import LENT_VARIABLE, note_translation
 from p2p.transport.zmq_transport import ZmqTransport
-
-__all__ = ["run_peer"]
 
 MAX_DISK_META = "max_disk"  # for `members` to show
 

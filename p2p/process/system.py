@@ -12,14 +12,6 @@ import sys
 from collections.abc import Iterator
 from types import FrameType
 
-__all__ = [
-    "Wakeup",
-    "keep_freed_memory",
-    "kill_with_parent",
-    "silence_stderr",
-    "stop_signals",
-]
-
 PR_SET_PDEATHSIG = 1
 # Of glibc's mallopt.
 M_TRIM_THRESHOLD = -1

@@ -23,8 +23,6 @@ from mapreduce.system.failpoints import failpoint
 from p2p.storage.disk import write_all
 from p2p.storage.segments import HEAD_BYTES, EntrySource, Header, head_of
 
-__all__ = ["adopt", "is_adoptable"]
-
 LEAST_NEEDED: Final = 7 / 8
 
 

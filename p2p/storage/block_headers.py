@@ -10,9 +10,8 @@ Pure: no clock, socket, file or process.
 from __future__ import annotations
 
 from p2p.blocks import AFTER, BEFORE, attempt_of
-from p2p.storage.segments import FILE_STAGE, WHOLE, Covers, pack_header
-
-__all__ = ["header_in_order"]
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import FILE_STAGE, Covers, pack_header
 
 
 def header_in_order(file: str, block: int, before: int, length: int, after: int, digest: bytes) -> bytes:

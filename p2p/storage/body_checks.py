@@ -41,8 +41,6 @@ import xxhash
 from p2p.storage.file_ranges import read_ranges
 from p2p.storage.segments import COPY_BYTES, DamagedSegment, EntrySource, Header, ranges_of
 
-__all__ = ["BodyCheck", "DamagedOutput", "Finding", "checking_body", "checking_sources"]
-
 
 class DamagedOutput(DamagedSegment):
     """The file that an attempt wrote differs from what it meant to write."""

@@ -44,11 +44,9 @@ from typing import Any
 
 from mapreduce.system.durable import sync_directory, write_durably
 from mapreduce.system.work_directory import lock_against_cleaners
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.errors import DataDirectoryBusy, DataDirectoryUnusable
 from p2p.storage.mounts import unmount_below
-
-__all__ = ["LOCK_FILE", "NODE_FILE", "DataDirectory", "Identity", "newer_format", "unusable"]
 
 LOCK_FILE = "lock"
 NODE_FILE = "node.json"

@@ -26,16 +26,6 @@ from typing import Any, BinaryIO, Final
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.whole_files import discard
 
-__all__ = [
-    "LOW_FREE_BYTES",
-    "REFUSALS",
-    "Disk",
-    "is_want_of_ours",
-    "make_folder",
-    "write_all",
-    "write_body",
-]
-
 LOW_FREE_BYTES: Final = 256 << 20
 REFUSALS: Final = 3
 PROBE_BYTES: Final = 1 << 20

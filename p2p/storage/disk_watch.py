@@ -26,8 +26,6 @@ from p2p.storage.directory import LOCK_FILE, NODE_FILE
 from p2p.storage.disk import is_want_of_ours
 from p2p.storage.io_threads import LEAST_BYTES, IoThreads, Step
 
-__all__ = ["DiskWatch"]
-
 PROBE_EVERY_S: Final = 5.0
 FAILED_PROBES: Final = 2
 HUNG_PERIODS: Final = 8

@@ -23,8 +23,6 @@ from typing import Any, Final
 
 from msgspec import Struct
 
-__all__ = ["DIGEST_BYTES", "WHOLE", "Entries", "Entry"]
-
 WHOLE: Final = -1
 """The partition of an entry that is a whole output."""
 

@@ -15,8 +15,6 @@ from typing import NamedTuple
 
 from mapreduce.system.link_names import file_of
 
-__all__ = ["FileRange", "read_here", "read_ranges"]
-
 
 class FileRange(NamedTuple):
     """Some bytes of a file: `length` of them, from byte `offset` on."""

@@ -38,8 +38,6 @@ from p2p.storage.removals import Removals
 from p2p.storage.segment_index import SegmentIndex
 from p2p.storage.segments import Header
 
-__all__ = ["FreedRuns", "with_holes_found"]
-
 MOST_ROUNDS: Final = 64
 LEAST_GAIN_BYTES: Final = 32 << 10
 GAIN_PER_ENTRY_BYTES: Final = 256

@@ -15,8 +15,6 @@ from __future__ import annotations
 
 from math import inf
 
-__all__ = ["MARKED_S", "FullMark"]
-
 MARKED_S = 30.0
 
 

@@ -27,8 +27,6 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from typing import Any, Final, Generic, TypeVar
 
-__all__ = ["LEAST_BYTES", "NO_THREADS", "IoThreads", "Step"]
-
 MAX_THREADS: Final = 4  # together faster than libzmq encrypts
 LEAST_BYTES: Final = 128 << 10
 MAX_HELD_BYTES: Final = 6 << 20

@@ -55,8 +55,6 @@ from p2p.storage.removals import IN_PLACE, Removals
 from p2p.storage.spools import Spools
 from p2p.storage.work_folders import WorkFolders, remove_folder
 
-__all__ = ["JobFiles", "OpenedJob"]
-
 MAX_ARCHIVES = 4_096
 
 

@@ -17,8 +17,6 @@ from typing import Final
 from p2p.storage.disk import is_want_of_ours
 from p2p.storage.syncing import Syncing, Syncs
 
-__all__ = ["DELAY_S", "LateSyncs"]
-
 DELAY_S: Final = 10.0
 # A sync that some peer waits for queues behind at most so many, and each holds a descriptor.
 MAX_UNDER_WAY: Final = 32

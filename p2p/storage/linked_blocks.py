@@ -63,8 +63,6 @@ from p2p.storage.store_scan import MARKED, Found
 from p2p.storage.suspects import MARK, Suspect, reason_of
 from p2p.storage.syncing import Syncing, Syncs
 
-__all__ = ["LinkedBlocks", "Linking"]
-
 _WITHOUT_BLOCKS = "it lacks the names of its blocks, as after a crash or a copy that skips links"
 
 

@@ -14,9 +14,8 @@ from msgspec.structs import replace
 from mapreduce.system.link_names import LINK, without_target
 from p2p.blocks import AFTER, BEFORE, block_of
 from p2p.storage.block_headers import header_in_order
-from p2p.storage.segments import WHOLE, DamagedSegment, Header, parse_header
-
-__all__ = ["ANCHOR", "BLOCK", "FOLDER", "file_id_of", "header_in_name", "is_anchor", "is_linked", "name_of"]
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import DamagedSegment, Header, parse_header
 
 FOLDER: Final = ".linked"
 ANCHOR: Final = ".part"

@@ -15,8 +15,6 @@ from contextlib import suppress
 
 from mapreduce.system.mount_table import mounts
 
-__all__ = ["SUBTYPE", "fusermount", "mounts_below", "unmount_below"]
-
 SUBTYPE = "ringreduce"
 HELPER_LIMIT_S = 30.0
 

@@ -34,8 +34,6 @@ from p2p.storage.linked_names import ANCHOR, BLOCK, header_in_name, is_anchor
 from p2p.storage.segments import DamagedSegment
 from p2p.storage.suspects import MARK
 
-__all__ = ["convert_older_links"]
-
 
 def convert_older_links(folder: str) -> None:
     """Convert the blocks of one folder, as far as the disk allows."""

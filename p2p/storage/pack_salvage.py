@@ -19,8 +19,6 @@ import xxhash
 
 from p2p.storage.segments import Header
 
-__all__ = ["intact_files"]
-
 CHUNK_BYTES: Final = 64 << 10
 MAX_FAILED_READS: Final = 3  # each may stall the disk
 

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from p2p.blocks import attempt_of, block_of
 from p2p.packs import MAX_PACKED_FILES, index_of, is_pack, pack_of, packed_id
-from p2p.storage.segments import FILE_STAGE, WHOLE, EntrySource, Located
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import FILE_STAGE, EntrySource, Located
 
 if TYPE_CHECKING:
     from p2p.storage.store import Store
 
-__all__ = ["PACK_ATTEMPT", "files_in", "find_in_pack", "find_output", "sources_of"]
 
 PACK_ATTEMPT: Final = attempt_of(0)
 

@@ -18,8 +18,6 @@ from p2p.blocks import AFTER_BYTES
 from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.segments import COPY_BYTES, DamagedSegment
 
-__all__ = ["PartFile", "block_digests"]
-
 
 def block_digests(part: FileRange, digest: bytes, block_bytes: int) -> Iterator[bytes]:
     """Yield two digests for each block: of the block alone, and of it with the bytes around it.

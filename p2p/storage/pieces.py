@@ -6,11 +6,10 @@ from collections.abc import Iterable
 
 from mapreduce.records.inputs.partial_files import Piece
 from p2p.blocks import AFTER, BEFORE, RingPath, attempt_of, block_count
+from p2p.storage.entries import WHOLE
 from p2p.storage.packed_blocks import find_output
-from p2p.storage.segments import FILE_STAGE, WHOLE
+from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
-
-__all__ = ["pieces_here", "pieces_of_blocks"]
 
 
 def pieces_here(store: Store, path: RingPath, start: int, end: int) -> list[Piece]:

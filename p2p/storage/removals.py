@@ -28,8 +28,6 @@ from typing import Final
 from mapreduce.system.sparse_files import Span, punch_holes
 from p2p.storage.work_folders import remove_folder
 
-__all__ = ["IN_PLACE", "REMOVED_PREFIX", "Removals"]
-
 REMOVED_PREFIX: Final = "removed-"
 MAX_PENDING: Final = 256
 

@@ -19,8 +19,6 @@ import tempfile
 from collections.abc import Callable
 from typing import Final
 
-__all__ = ["RESERVE_BYTES", "DiskReserve", "is_disk_full"]
-
 RESERVE_BYTES: Final = 4 << 20
 """Eight votes of half a megabyte, or a thousand usual votes or names. A replaced one frees its space."""
 

@@ -33,7 +33,6 @@ from p2p.storage.segments import Header
 if TYPE_CHECKING:
     from p2p.storage.store import Store
 
-__all__ = ["RESERVES_OF_FULL", "RESERVES_OF_RECORDS", "Room", "StoreFull", "is_lack_of_room"]
 
 AT_MOST: Final = "it may store no more (--max-disk)"
 SMALL_JOB_BYTES: Final = 1 << 20

@@ -19,13 +19,13 @@ from p2p.blocks import is_file_id
 from p2p.packs import is_pack, packed_id
 from p2p.storage.body_checks import Finding, checking_body, checking_sources
 from p2p.storage.disk import is_want_of_ours
+from p2p.storage.entries import WHOLE
 from p2p.storage.io_threads import LEAST_BYTES, NO_THREADS, IoThreads
 from p2p.storage.linked_names import is_linked
 from p2p.storage.pack_salvage import intact_files
 from p2p.storage.packed_blocks import PACK_ATTEMPT, files_in
 from p2p.storage.segments import (
     COPY_BYTES,
-    WHOLE,
     DamagedSegment,
     EntrySource,
     Header,
@@ -42,8 +42,6 @@ from p2p.storage.syncing import SYNCING
 
 if TYPE_CHECKING:
     from p2p.storage.store import Store
-
-__all__ = ["SegmentChecks"]
 
 
 class SegmentChecks:

@@ -30,10 +30,8 @@ from msgspec.structs import replace
 
 from mapreduce.records.shuffle.run_table import PartitionRuns
 from p2p.blobs import is_blob
-from p2p.storage.entries import Entry
-from p2p.storage.segments import FILE_STAGE, WHOLE, Covers, EntrySource, Header, Located, ranges_of
-
-__all__ = ["Gone", "SegmentIndex"]
+from p2p.storage.entries import WHOLE, Entry
+from p2p.storage.segments import FILE_STAGE, Covers, EntrySource, Header, Located, ranges_of
 
 Gone = tuple[str, int, int, int]
 """A removed output: job, stage, task, attempt."""

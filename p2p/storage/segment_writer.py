@@ -34,8 +34,6 @@ from p2p.storage.io_threads import IoThreads, Step
 from p2p.storage.segments import Covers, DamagedSegment, Header, with_head
 from p2p.storage.syncing import Syncing, Syncs, give_name
 
-__all__ = ["SegmentWriter"]
-
 
 class SegmentWriter:
     """One segment that is being written.

@@ -48,39 +48,10 @@ import msgpack
 import xxhash
 from msgspec import Struct
 
-from p2p.blocks import MAX_BLOCKS, block_of
-from p2p.storage.entries import DIGEST_BYTES, WHOLE, Entries, Entry
+from p2p.blocks import block_of
+from p2p.bounds import MAX_BLOCKS
+from p2p.storage.entries import DIGEST_BYTES, Entries, Entry
 from p2p.storage.file_ranges import FileRange, read_ranges
-
-__all__ = [
-    "COPY_BYTES",
-    "FILE_STAGE",
-    "HEAD_BYTES",
-    "SPEC_STAGE",
-    "WHOLE",
-    "Covers",
-    "DamagedSegment",
-    "Entry",
-    "EntrySource",
-    "Header",
-    "Located",
-    "OwnFile",
-    "UnknownSegment",
-    "are_compressed",
-    "are_digested",
-    "describing",
-    "head_of",
-    "heading",
-    "is_job",
-    "known_digest",
-    "pack_header",
-    "parse_header",
-    "ranges_of",
-    "read_checksum",
-    "read_header",
-    "whole_output",
-    "with_head",
-]
 
 SPEC_STAGE: Final = -1
 FILE_STAGE: Final = -2

@@ -30,8 +30,6 @@ from collections import OrderedDict
 from collections.abc import Callable, Hashable
 from typing import NamedTuple
 
-__all__ = ["Spares"]
-
 
 class _Spare(NamedTuple):
     drop: Callable[[], None]

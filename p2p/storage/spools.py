@@ -19,8 +19,6 @@ from mapreduce.system.optional_files import names_in
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.caching.result_logs import make_folder
 
-__all__ = ["Spools"]
-
 
 class Spools:
     """The spools below one directory.

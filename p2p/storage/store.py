@@ -32,6 +32,7 @@ from p2p.blobs import CACHE_BYTES
 from p2p.storage.adoption import adopt, is_adoptable
 from p2p.storage.body_checks import Finding
 from p2p.storage.disk import LOW_FREE_BYTES, Disk, make_folder
+from p2p.storage.entries import WHOLE
 from p2p.storage.file_ranges import read_ranges
 from p2p.storage.freed_runs import FreedRuns
 from p2p.storage.io_threads import NO_THREADS, IoThreads
@@ -45,7 +46,6 @@ from p2p.storage.segment_index import Gone, SegmentIndex
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import (
     COPY_BYTES,
-    WHOLE,
     Covers,
     DamagedSegment,
     EntrySource,
@@ -62,8 +62,6 @@ from p2p.storage.spares import Spares
 from p2p.storage.store_scan import scan
 from p2p.storage.suspects import Suspect, Suspects, leave_mark
 from p2p.storage.syncing import SYNCING, SyncAtOnce, Syncing, Syncs
-
-__all__ = ["Store"]
 
 AT_ONCE: Final = SyncAtOnce()
 # Removing a file may wait milliseconds for the disk, and a stage may have thousands.

@@ -18,8 +18,6 @@ from p2p.storage.freed_runs import with_holes_found
 from p2p.storage.segments import FILE_STAGE, DamagedSegment, Header, UnknownSegment, is_job, read_header
 from p2p.storage.suspects import MARK, Suspect, reason_of
 
-__all__ = ["MARKED", "Found", "header_of", "scan"]
-
 MARKED = "it failed a check before this start"
 
 

@@ -42,8 +42,6 @@ from typing import Final
 from mapreduce.system.whole_files import discard
 from p2p.storage.segments import Header
 
-__all__ = ["MARK", "Suspect", "Suspects", "leave_mark", "reason_of"]
-
 MARK: Final = ".suspect"
 
 

@@ -36,8 +36,6 @@ from mapreduce.system.durable import sync, sync_directory
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.whole_files import discard
 
-__all__ = ["SYNCING", "SyncAtOnce", "SyncThread", "Syncing", "Syncs", "give_name", "side_by_side"]
-
 # What a step yields in place of a number of bytes while it only waits for the disk.
 SYNCING = -1
 

@@ -41,8 +41,6 @@ from p2p.blobs import is_blob
 from p2p.storage.directory import LOCK_FILE, unusable
 from p2p.storage.mounts import unmount_below
 
-__all__ = ["adopt", "mark_disposable", "review_earlier", "unmark", "unnamed_folder"]
-
 NOTE = "unnamed"
 DISPOSABLE = "disposable"
 LASTING_TMP = "/var/tmp"  # for a user without a writable home

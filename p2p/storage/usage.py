@@ -8,8 +8,6 @@ from p2p.blobs import is_blob
 from p2p.blocks import is_file_id
 from p2p.storage.store import Store
 
-__all__ = ["largest_jobs", "space_counters"]
-
 MAX_JOBS = 64
 
 

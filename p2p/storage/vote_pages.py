@@ -37,8 +37,6 @@ from membership.consensus.vote_format import PagedVote, decode_paged_vote, encod
 from p2p.messages.pages import pages_of
 from p2p.storage.disk import write_all
 
-__all__ = ["VotePages"]
-
 ENDING: Final = ".pages"
 BLOCK_BYTES: Final = 4_096
 MAX_GROWTH: Final = 4  # a file that is so many times as long as its vote is replaced

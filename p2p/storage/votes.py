@@ -50,8 +50,6 @@ from p2p.storage.disk import is_want_of_ours, write_all
 from p2p.storage.reserve import DiskReserve, is_disk_full
 from p2p.storage.vote_pages import VotePages
 
-__all__ = ["NoRoomForVote", "VoteStore", "unknown_vote"]
-
 DISK_FILE = "disk"
 FORGOTTEN_FILE = "forgotten"
 MAX_FORGOTTEN = 16_384

@@ -16,8 +16,6 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from itertools import count
 
-__all__ = ["WorkFolders", "remove_folder"]
-
 
 class WorkFolders:
     """The work folders in one directory, and their users."""

@@ -8,8 +8,6 @@ from __future__ import annotations
 from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.parent.child_process import Child
 
-__all__ = ["CallWorkers"]
-
 
 class CallWorkers:
     """The workers of direct calls on one peer. A `caller` is the id of a channel."""

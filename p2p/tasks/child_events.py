@@ -16,8 +16,7 @@ from mapreduce.engines.local.stage import death
 from mapreduce.engines.protocol.effects import RunTask
 from mapreduce.engines.protocol.failures import INPUT_GONE
 from mapreduce.engines.protocol.left_out import bounded
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.errors import Cause, EnvironmentFailed
 from mapreduce.packing.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.system.failpoints import failpoint
@@ -38,7 +37,7 @@ from mapreduce.tasks.noticing.notices import merged
 from mapreduce.tasks.parent.child_output import Logged, Printed
 from mapreduce.tasks.parent.child_pool import ChildDied, ChildPool
 from mapreduce.tasks.parent.child_process import Child
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.job_files import JobFiles
 from p2p.tasks.child_reports import fault_in, file_asked_for, sampled, with_known_kind
 from p2p.tasks.damage_checks import DamageChecks
@@ -62,8 +61,6 @@ from p2p.tasks.order_queues import OrderQueues, Run
 from p2p.tasks.orders import TaskOrders
 from p2p.tasks.outputs import TaskOutputs
 from p2p.tasks.preloading import Preloading
-
-__all__ = ["ChildEvents"]
 
 # One read gets its block so often. A disk that damages every copy must not keep a task busy for ever.
 MAX_SUPPLIES = 8

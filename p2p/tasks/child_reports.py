@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from mapreduce.engines.protocol.effects import RunTask
     from p2p.storage.job_files import OpenedJob
 
-__all__ = ["Sampled", "fault_in", "file_asked_for", "sampled", "with_known_kind"]
 
 _BY_THE_PEER = (FailureKind.USER_CODE, FailureKind.DIED, FailureKind.DISCARDED)
 

@@ -26,8 +26,6 @@ from p2p.storage.segments import Located
 from p2p.storage.store import Store
 from p2p.tasks.events import BlockWanted
 
-__all__ = ["CHECK_PAUSE_S", "CHECK_STEPS", "DamageChecks", "Verdict", "damaged_inputs"]
-
 # What failed attempts have read is checked in at most so many steps in a turn of the loop.
 CHECK_STEPS = 4
 CHECK_PAUSE_S = 0.001

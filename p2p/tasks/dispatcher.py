@@ -35,8 +35,6 @@ from p2p.tasks.idle_children import IdleChildren
 from p2p.tasks.order_queues import OrderQueues, Run
 from p2p.tasks.preloading import STANDBY_DELAY_S, Preloading
 
-__all__ = ["Dispatcher"]
-
 MAX_CHECKERS = 4
 ANOTHER_CHECKER_S = 0.5
 FORK_POLL_S = 0.005

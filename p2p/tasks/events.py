@@ -5,31 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from mapreduce.engines.protocol.effects import RunTask, TaskOutput
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.fragments import FailedCall, Restart
 from mapreduce.tasks.common.orders import CallReport, ScriptQuestion, TaskError
 from mapreduce.tasks.parent.child_output import Logged, Printed
 from p2p.blocks import RingPath
 from p2p.tasks.child_reports import Sampled
-
-__all__ = [
-    "BatchNews",
-    "BatchUndone",
-    "BlockWanted",
-    "Checked",
-    "LockAsked",
-    "RestOffered",
-    "RunnerEvent",
-    "Sampled",
-    "Status",
-    "TapeSaved",
-    "TaskFailed",
-    "TaskFinished",
-    "TemplateLost",
-    "WorkerLeft",
-    "WorkerLost",
-    "WorkerNews",
-]
 
 
 class TaskFinished(Struct, frozen=True):

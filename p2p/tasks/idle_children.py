@@ -27,8 +27,6 @@ from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.parent.child_process import Child
 from p2p.storage.job_files import JobFiles, OpenedJob
 
-__all__ = ["IdleChildren"]
-
 KEEP_IDLE_S = 5.0
 SESSION_IDLE_S = 60.0
 MAX_DISPLACED = 4

@@ -22,8 +22,6 @@ from mapreduce.packing.user_code.installed import Installation
 from mapreduce.system.whole_files import read_bytes
 from p2p.storage.job_files import OpenedJob
 
-__all__ = ["JobImports"]
-
 # Larger code is not searched, as that would hold up the peer's loop.
 MAX_CODE_BYTES = 4 << 20
 MAX_THREAD_LIMITS = 32

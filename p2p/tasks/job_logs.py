@@ -27,8 +27,6 @@ from membership.bounds import NodeId
 from p2p.messages.jobs import MAX_LOG_BYTES, MAX_LOG_RECORD_BYTES, AskLogs, LogEntry, LogsAre
 from p2p.messages.traces import OutputRow
 
-__all__ = ["JobLogs"]
-
 MAX_LOGS = 64
 MAX_ENTRIES_BYTES = 32 << 20
 # Rows and entries weigh their bytes and `ROW_BYTES`.

@@ -7,14 +7,12 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 
 from mapreduce.engines.protocol.effects import RunTask
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.tasks.common.orders import (
     AnyOrder,
 )
 from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.parent.loads import Load
-
-__all__ = ["OrderQueues", "Run"]
 
 # Checks that wait for a child; beyond this number, the oldest has timed out anyway.
 MAX_CHECKS = 256

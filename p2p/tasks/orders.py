@@ -22,7 +22,7 @@ from typing import Any
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
 from mapreduce.engines.protocol.failures import INPUT_GONE, NOT_BEGUN
 from mapreduce.engines.protocol.messages import Piece
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.fragments import Hold
 from mapreduce.needs import MEMORY
 from mapreduce.packing.specs.spec import ITEMS, InputFile, InputSplit, JobPlan
@@ -51,8 +51,6 @@ from p2p.storage.pieces import pieces_here, pieces_of_blocks
 from p2p.storage.segments import HEAD_BYTES
 from p2p.storage.store import Store
 from p2p.tasks.events import BlockWanted
-
-__all__ = ["CannotBegin", "TaskOrders"]
 
 
 class CannotBegin(Exception):

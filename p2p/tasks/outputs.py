@@ -25,7 +25,8 @@ from mapreduce.engines.protocol.effects import RunTask, TaskOutput
 from mapreduce.engines.protocol.key_columns import thinned
 from mapreduce.engines.protocol.left_out import bounded
 from mapreduce.engines.protocol.messages import AttemptResult, HeldGroup
-from mapreduce.engines.protocol.record import MAX_USES_BYTES, StageKind, TapeRows
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import MAX_USES_BYTES, TapeRows
 from mapreduce.engines.protocol.report_limits import reportable_cuts
 from mapreduce.engines.ring.worker.saves import save_number
 from mapreduce.packing.specs.bounds import MAX_MEASURES_BYTES
@@ -36,8 +37,6 @@ from mapreduce.tasks.noticing import notices
 from p2p.storage.entries import WHOLE, Entries, Entry
 from p2p.storage.segments import HEAD_BYTES, EntrySource, OwnFile
 from p2p.storage.store import Store
-
-__all__ = ["TaskOutputs"]
 
 MOST_BYTES = (1 << 64) - 1  # of a file; whoever reads it will see its end
 

@@ -49,8 +49,6 @@ from mapreduce.tasks.starting.template_libraries import is_in_base, is_shareable
 from p2p.storage.job_files import OpenedJob
 from p2p.tasks.job_imports import JobImports
 
-__all__ = ["STANDBY_DELAY_S", "Preloading"]
-
 # A template that no job has used for so long ends, so that a rare job does not cost memory for ever.
 KEEP_S = 3600.0
 MAX_LIBRARY_SETS = 3

@@ -31,8 +31,7 @@ from math import inf
 
 from mapreduce.engines.protocol.effects import RunTask
 from mapreduce.engines.protocol.messages import HeldGroup
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.errors import EnvironmentFailed, describe_os_error
 from mapreduce.fragments import RestRequest
 from mapreduce.needs import CPU
@@ -47,7 +46,8 @@ from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.parent.loads import Load
 from mapreduce.tasks.parent.reservations import Reservations
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import EntrySource
 from p2p.storage.store import Store
@@ -66,8 +66,6 @@ from p2p.tasks.orders import CannotBegin, TaskOrders
 from p2p.tasks.outputs import TaskOutputs
 from p2p.tasks.preloading import Preloading
 from p2p.tasks.stopping_scripts import StoppingScripts
-
-__all__ = ["TaskRunner"]
 
 CHECK_TIMEOUT_S = 600.0  # large libraries take minutes to import from a cold or remote disk
 # Letting a short attempt finish is cheaper than replacing its child. Checked at each `pump`.

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from mapreduce.system.stop_pipe import Stop, ask_to_stop, is_listening
 
-__all__ = ["StoppingScripts"]
-
 SAVE_LIMIT_S = 3600.0  # a life gives up by itself if the ring refuses its files; this ends one that hangs
 
 

@@ -14,8 +14,6 @@ from dataclasses import dataclass, field
 from mapreduce.reports.traces.head import HEAD, pack_head, unpack_head
 from p2p.messages.traces import Sizes, TracePiece
 
-__all__ = ["TraceCopy"]
-
 PIECE_BYTES = 256 << 10
 MAX_TRACE_BYTES = 32 << 20
 MAX_HEAD_BYTES = 16 << 20

@@ -15,8 +15,6 @@ from mapreduce.tasks.noticing.notices import warnings_in
 from membership.features import RELEASE
 from p2p.messages.jobs import JobView
 
-__all__ = ["head_of"]
-
 _TOTALS = (
     *("shuffle_bytes", "output_bytes", "output_records", "map_tasks", "reduce_tasks", "attempts"),
     *("failed_attempts", "maps_run_again", "leader_changes", "peers_lost"),

@@ -34,8 +34,6 @@ from p2p.messages.jobs import JobRow
 from p2p.messages.traces import AskHistory, HistoryIs, Sizes
 from p2p.traces.copies import TraceCopy
 
-__all__ = ["PeerHistory"]
-
 JOBS_AT_A_TIME = 100
 PRUNE_INTERVAL_S = 600.0
 # Pruning lists the directory. A rest in proportion keeps its share of the CPU the same for a long history.

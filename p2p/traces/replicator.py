@@ -31,7 +31,7 @@ from mapreduce.reports.traces.archive import Archive
 from mapreduce.reports.traces.head import HEAD, pack_head
 from mapreduce.reports.traces.run_summary import FAILURES
 from mapreduce.system.own_secrets import own_mask
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.bounds import Recent
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -61,8 +61,6 @@ from p2p.tasks.job_logs import JobLogs
 from p2p.traces.copies import TraceCopy
 from p2p.traces.heads import head_of
 from p2p.traces.history import PeerHistory
-
-__all__ = ["TraceReplicator"]
 
 SHARE_INTERVAL_S = 1.0  # of rows that no proposal follows
 OFFER_INTERVAL_S = 2.0

@@ -73,7 +73,7 @@ import msgpack
 from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.link_names import file_of
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.body_checks import DamagedOutput
 from p2p.storage.file_ranges import FileRange
 from p2p.storage.io_threads import Step
@@ -97,8 +97,6 @@ from p2p.transfers.repair_budget import RepairBudget
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, MAX_OFFERED_RANGES, is_tellable
 from p2p.transfers.traffic import Traffic
 from p2p.transport.interface import MAX_BULK_BYTES
-
-__all__ = ["WINDOW_BYTES", "Bulk", "BulkEvent", "SendFailed", "Sent"]
 
 CHUNK_BYTES: Final = 1 << 20
 ALL_WINDOWS_BYTES: Final = 64 << 20

@@ -6,8 +6,6 @@ cover the plain bytes. zstandard is imported on first use, since clients on loop
 
 from __future__ import annotations
 
-__all__ = ["compress", "decompress", "plain_size"]
-
 
 def compress(data: bytes) -> bytes:
     """Return a chunk compressed, or b"" if that saves less than a tenth."""

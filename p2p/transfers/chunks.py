@@ -16,8 +16,6 @@ from typing import NamedTuple
 from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.transfers.chunk_codec import compress
 
-__all__ = ["Body", "Chunk"]
-
 
 class Chunk(NamedTuple):
     """The bytes to send, and how long the codec took; None if it was not tried."""

@@ -40,8 +40,6 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final, NamedTuple
 
-__all__ = ["BURST_BYTES", "Compression", "Delivered", "Mark"]
-
 LEAST_BREAK_EVEN_BYTES_PER_S: Final = 36 << 20
 ASSUMED_CODEC_BYTES_PER_S: Final = 300 << 20  # without a clock
 LEAST_TIMED_BYTES: Final = 64 << 10  # a flow begins with smaller chunks, and the first one imports the codec

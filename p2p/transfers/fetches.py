@@ -18,10 +18,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from math import inf
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.inquiries import FetchSegment, NotHeld
-
-__all__ = ["PATIENCE_S", "Fetches", "Sought"]
 
 PATIENCE_S = 10.0
 PAUSE_S = 0.2

@@ -39,8 +39,7 @@ from msgspec import Struct
 
 from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.system.failpoints import failpoint
-from membership.bounds import Finite, Text, UInt
-from membership.view import NodeId
+from membership.bounds import Finite, NodeId, Text, UInt
 from p2p.bounds import Recent
 from p2p.storage.file_ranges import FileRange, read_here
 from p2p.storage.room import StoreFull, is_lack_of_room
@@ -59,8 +58,6 @@ from p2p.storage.store import Store
 from p2p.transfers.chunk_codec import decompress, plain_size
 from p2p.transfers.short_circuit import parse_ranges
 from p2p.transport.interface import MAX_BULK_BYTES
-
-__all__ = ["Answer", "Inbound", "NotReadable", "Received", "Stored"]
 
 # Longer than a sender goes on trying, so nothing that may still come is thrown away.
 ABANDON_AFTER_S: Final = 60.0

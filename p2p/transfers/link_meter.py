@@ -24,11 +24,9 @@ from typing import Final
 import msgpack
 
 from mapreduce.engines.ring.replicas.link_shares import FAST_BYTES_PER_S
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.transfers.inbound import Received
 from p2p.transfers.link_trial import LinkTrial, Sample
-
-__all__ = ["NO_SESSION", "LinkMeter"]
 
 NO_SESSION: Final = 0  # tells the answers from those of transfers
 PATIENCE_S: Final = 1.0

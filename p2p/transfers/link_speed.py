@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["LEAST_MEASURED_BYTES", "LinkSpeed"]
-
 LEAST_MEASURED_BYTES: Final = 256 << 10
 SAMPLE_S: Final = 1.0
 SMOOTHING: Final = 0.3

@@ -22,8 +22,6 @@ from math import inf
 from statistics import median
 from typing import Final, NamedTuple
 
-__all__ = ["LinkTrial", "Sample"]
-
 FIRST_PADDING_BYTES: Final = 8 << 10
 PRIMER_BYTES: Final = 32 << 10
 LONG_S: Final = 0.02

@@ -8,12 +8,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import partial
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.segments import Covers, EntrySource
 from p2p.transfers.bulk import Bulk, BulkEvent
 from p2p.transfers.repair_share import RepairShare
-
-__all__ = ["Transfers"]
 
 Ended = Callable[[BulkEvent, float], None]
 

@@ -41,8 +41,6 @@ from typing import Final
 from p2p.transfers.chunk_codec import compress
 from p2p.transfers.compression import BURST_BYTES, Compression, Delivered, Mark
 
-__all__ = ["FIRST_WINDOW_BYTES", "WINDOW_BYTES", "Flight", "Pace"]
-
 WINDOW_BYTES: Final = 4 << 20
 FIRST_WINDOW_BYTES: Final = 16 << 10
 LEAST_WINDOW_BYTES: Final = 8 << 10

@@ -9,8 +9,6 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-__all__ = ["REPAIR_BYTES_PER_S", "RepairBudget"]
-
 REPAIR_BYTES_PER_S: Final = 64 << 20
 
 

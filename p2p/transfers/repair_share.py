@@ -11,8 +11,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["RepairShare", "room_for_repairs"]
-
 IDLE_SHARE: Final = 0.5
 BUSY_SHARE: Final = 0.05  # several peers may send to one
 MOST_CREDIT_S: Final = 1.0  # on an idle ring

@@ -27,14 +27,6 @@ from p2p.bounds import MAX_PATH_BYTES
 from p2p.storage.file_ranges import FileRange
 from p2p.transport.addresses import parse_address
 
-__all__ = [
-    "LEAST_OFFERED_BYTES",
-    "MAX_OFFERED_RANGES",
-    "is_tellable",
-    "is_this_machine",
-    "parse_ranges",
-]
-
 # Smaller data fits in one message, which is faster than an offer.
 LEAST_OFFERED_BYTES: Final = 256 << 10
 MAX_OFFERED_RANGES: Final = 1 << 12

@@ -27,9 +27,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import Final
 
-from membership.view import NodeId
-
-__all__ = ["Traffic"]
+from membership.bounds import NodeId
 
 BUCKET_S: Final = 0.1
 PRESENT_S: Final = 1.0

@@ -15,17 +15,6 @@ from msgspec import Struct
 from membership.view import BULK_PORT_META, Member
 from p2p.errors import BadAddress, NameNotResolved
 
-__all__ = [
-    "BULK_PORT_META",
-    "DEFAULT_PORT",
-    "HostPort",
-    "bulk_address",
-    "host_of",
-    "outbound_host",
-    "parse_address",
-    "resolve",
-]
-
 DEFAULT_PORT = 7700
 
 _HOST = re.compile(r"[A-Za-z0-9]([A-Za-z0-9._-]{0,253}[A-Za-z0-9.])?")

@@ -39,8 +39,6 @@ from p2p.transport.masters import Master, UsersMaster
 from p2p.transport.route import PENDING, Way
 from p2p.transport.ssh import CONNECT_TIMEOUT_S, Settings, is_master_open, jump_option, settings_of, through
 
-__all__ = ["Forwarder", "Gateway", "gateway_to", "renew_gateways"]
-
 LOGIN_LIMIT_S = 30.0  # beyond the user's own ConnectTimeout
 LASTING_S = 5.0
 # The first and the longest pause between logins, by the words of ssh.

@@ -12,8 +12,6 @@ from p2p.messages.pages import MAX_MESSAGE_BYTES, PageMessage
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope, WireFormat
 
-__all__ = ["FrameGate", "worth_telling"]
-
 
 class FrameGate:
     """Judges frames for one cluster.

@@ -18,8 +18,6 @@ from __future__ import annotations
 
 import enum
 
-__all__ = ["ConnectionCounts", "ConnectionEvent"]
-
 CRYPTOGRAPHIC = 0x11000001  # ZMQ_PROTOCOL_ERROR_ZMTP_CRYPTOGRAPHIC: it expects another ring's public key here
 MECHANISM_MISMATCH = 0x11000002  # ZMQ_PROTOCOL_ERROR_ZMTP_MECHANISM_MISMATCH: NULL or PLAIN instead of CURVE
 

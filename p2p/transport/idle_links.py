@@ -29,8 +29,6 @@ from typing import Any, Final
 from mapreduce.system.core_waits import ran_and_waited_s
 from p2p.transport.addresses import parse_address
 
-__all__ = ["is_link_idle"]
-
 LEAST_BYTES_PER_S: Final = 70_000_000
 DELAYED_SEGMENTS: Final = 2  # a receiver need not acknowledge so few at once
 PERIOD_S: Final = 0.25

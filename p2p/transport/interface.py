@@ -30,24 +30,6 @@ from msgspec import Struct
 from p2p.errors import OversizedFrame
 from p2p.messages.roles import Role
 
-__all__ = [
-    "IN_USE_S",
-    "MAX_BULK_BYTES",
-    "MAX_BULK_PARTS",
-    "NOBODY_THERE",
-    "Arrival",
-    "BulkArrival",
-    "Connection",
-    "HungUp",
-    "LinkEnded",
-    "LinkFailed",
-    "Notice",
-    "PortClosed",
-    "StrangerRefused",
-    "Transport",
-    "check_bulk",
-]
-
 MAX_BULK_BYTES = 5 * 1024 * 1024  # of all parts of a message
 MAX_BULK_PARTS = 64
 IN_USE_S = 45.0  # a connection idle for this long may close just because it is unused

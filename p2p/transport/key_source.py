@@ -15,8 +15,6 @@ from p2p.transport.keys import Token
 if TYPE_CHECKING:
     from p2p.transport.addresses import HostPort
 
-__all__ = ["KeySource"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeySource:
@@ -79,7 +77,7 @@ class KeySource:
                 raise KeysMissing(
                     f"listening on {listen} needs keys from 'ringreduce init': {error}"
                 ) from None
-        from p2p.transport.zmq_transport import new_key_pair
+        from p2p.transport.zmq_sockets import new_key_pair
 
         cluster = self.cluster or keys.DEFAULT_CLUSTER
         return Token(keys.load_or_generate(self.path, cluster, new_key_pair))

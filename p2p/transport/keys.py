@@ -47,22 +47,6 @@ from mapreduce.system.durable import sync
 from p2p.errors import BadConfig, KeysMissing, KeysUnsafe, KeysUnusable
 from p2p.messages.roles import Role
 
-__all__ = [
-    "DEFAULT_CLUSTER",
-    "KEY_FILE",
-    "KeyPair",
-    "KeySet",
-    "SshHost",
-    "Token",
-    "check_cluster_name",
-    "default_directory",
-    "from_text",
-    "generate",
-    "load",
-    "load_or_generate",
-    "store",
-]
-
 DEFAULT_CLUSTER = "default"
 KEY_FILE = "keys.json"
 KEY_FORMAT = 1

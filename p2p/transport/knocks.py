@@ -26,8 +26,6 @@ from p2p.errors import BadAddress
 from p2p.transport.addresses import parse_address
 from p2p.transport.route import Way
 
-__all__ = ["KNOCK_LIMIT_S", "MAX_KNOCKS", "Knocks"]
-
 KNOCK_LIMIT_S = 2.0  # later an answer would be of no use
 MAX_KNOCKS = 32  # under way; further ones are not made
 

@@ -30,8 +30,6 @@ from p2p.transport.route import PENDING, Way
 from p2p.transport.slow_logins import SlowLogin
 from p2p.transport.ssh import Settings, last_words, ssh_command
 
-__all__ = ["Master", "UsersMaster"]
-
 MAX_LOG_BYTES = 64 << 10
 # At a lower log level, ssh hides the server's banner.
 _MASTER = ("-N", "-M", "-oControlPersist=no", "-oClearAllForwardings=yes", "-oLogLevel=INFO")

@@ -42,8 +42,6 @@ from p2p.messages.pages import (
     pages_of,
 )
 
-__all__ = ["PagedFrames"]
-
 ANSWER_BYTES: Final = 128 << 10
 RETRY_S: Final = 1.0
 KEEP_S: Final = 60.0  # since a page was last used, or a sender last heard

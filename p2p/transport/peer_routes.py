@@ -32,8 +32,6 @@ from p2p.transport.forwarder import Forwarder
 from p2p.transport.route import Route, Way
 from p2p.transport.ssh import check_host, path_option
 
-__all__ = ["PeerRoutes", "SshPeer", "SshRoutes", "login_options"]
-
 FORMAT = 1
 # After a partition, a new login is faster than TCP's next retransmission.
 _CONTROL = ("-oServerAliveInterval=2", "-oServerAliveCountMax=3")

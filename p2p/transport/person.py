@@ -24,8 +24,6 @@ from mapreduce.reports.report.waits import wait_line
 from mapreduce.system.optional_files import bytes_in, cache_directory
 from p2p.transport.ssh import Settings
 
-__all__ = ["Turn", "is_asked", "is_needed", "is_there", "turn", "unattended_variables"]
-
 POLL_S = 0.01
 _UNASKED = "its proxy asks a question, and cannot prompt you here"
 # ssh also runs it to show a notice, as to touch a hardware key.

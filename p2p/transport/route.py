@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-__all__ = ["DIRECT", "PENDING", "Route", "Way"]
-
 
 class Way(Struct, frozen=True, kw_only=True):
     """How one address is reached at present. At most one attribute is set.

@@ -52,7 +52,6 @@ from p2p.transport.zmq_transport import ZmqTransport
 if TYPE_CHECKING:
     from p2p.transport.forwarder import Forwarder
 
-__all__ = ["Race", "RouteFinder", "Trial", "Tunnels"]
 
 STAGGER_S = 1.0  # between the starts of two routes; also the patience with a route that has never worked
 PATIENCE_S = 3.0  # with one that has: the silence before a search, and its head start

@@ -20,23 +20,6 @@ from mapreduce.system.durable import write_durably
 from p2p.errors import BadConfig, NewerFormat
 from p2p.transport.key_source import KeySource
 
-__all__ = [
-    "SLURM_RING",
-    "SavedHost",
-    "SavedRing",
-    "Sshd",
-    "default_ring",
-    "in_use",
-    "is_locked",
-    "is_saved",
-    "is_stopped",
-    "load",
-    "locked",
-    "rebuilt",
-    "store",
-    "use",
-]
-
 FILE = "ring.json"
 LOCK_FILE = "ring.lock"
 LOCK_TRIES = 20  # 10 ms apart: `is_locked` holds the lock for a moment

@@ -15,8 +15,6 @@ from contextlib import contextmanager
 from mapreduce.system.line_starts import say
 from mapreduce.system.plain_text import plain
 
-__all__ = ["SlowLogin"]
-
 SLOW_S = 3.0
 POLL_S = 0.2
 MAX_SHOWN_BYTES = 8 << 10

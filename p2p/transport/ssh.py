@@ -20,18 +20,6 @@ from pathlib import Path
 
 from p2p.errors import BadAddress, BadConfig
 
-__all__ = [
-    "Settings",
-    "check_host",
-    "is_master_open",
-    "jump_option",
-    "last_words",
-    "path_option",
-    "settings_of",
-    "ssh_command",
-    "through",
-]
-
 # ssh passes host and user to a shell in ProxyCommand, ProxyJump and Match exec, and older ones do not check
 # them. So only characters that mean nothing to a shell are allowed, and no part may look like an option.
 _HOST = re.compile(r"(ssh://)?(\w[\w.+-]*@){0,2}[\w:][\w.:+-]*", re.ASCII)

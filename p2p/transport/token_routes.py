@@ -18,8 +18,6 @@ from p2p.transport.route import DIRECT, Route
 from p2p.transport.route_finder import Race, RouteFinder, Tunnels
 from p2p.transport.saved_ring import SavedHost, SavedRing
 
-__all__ = ["TokenRoutes"]
-
 _REMEDY = "this ring is reached over SSH, so you need a login on each host"
 
 

@@ -29,17 +29,6 @@ from p2p.transport.route import DIRECT, PENDING, Route, Way
 if TYPE_CHECKING:
     from p2p.transport.keys import KeySet, SshHost
 
-__all__ = [
-    "LENT_VARIABLE",
-    "choose",
-    "directories",
-    "follow",
-    "hosts_of_tokens",
-    "introduce",
-    "note_translation",
-    "release",
-    "route_of",
-]
 
 LENT_VARIABLE = "RINGREDUCE_OWN_FORWARDS"  # a peer sets it to `PeerRoutes.lent`
 _TRANSLATION_VARIABLE = "RINGREDUCE_OWN_TRANSLATION"  # ADVERTISED=LISTENING

@@ -12,8 +12,6 @@ from typing import NamedTuple
 
 from p2p.messages.roles import Role
 
-__all__ = ["OTHER_CLUSTER", "UNKNOWN_KEY", "ZAP_DOMAIN", "Verdict", "judge", "user_id"]
-
 ZAP_DOMAIN = b"ringreduce"
 """With an empty domain, libzmq skips authentication and admits every connection."""
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 from p2p.transport.idle_links import is_link_idle
 from p2p.transport.interface import IN_USE_S, Connection
 
-__all__ = ["Callers", "RouterConnection"]
-
 
 class RouterConnection(Connection):
     """A connection to the inbox, with the identity that replies are sent to."""

@@ -57,8 +57,6 @@ from p2p.transport.zmq_sockets import (
     send_to_caller,
 )
 
-__all__ = ["Inboxes"]
-
 # In earlier versions, a polled ROUTER loses the sender metadata of a message's first frame.
 LEAST_LIBZMQ = (4, 3, 5)
 SELF_TEST_LIMIT_S = 5.0

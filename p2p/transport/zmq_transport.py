@@ -70,13 +70,10 @@ from p2p.transport.zmq_sockets import (
     failure_reason,
     make_client,
     monitor_events,
-    new_key_pair,
     next_message,
     send_at_once,
     send_to_caller,
 )
-
-__all__ = ["ZmqTransport", "new_key_pair"]
 
 STUCK_LIMIT_S = 3.0
 WAITING_LIMIT_S = 2.0

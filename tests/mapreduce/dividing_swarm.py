@@ -8,9 +8,10 @@ from typing import Any
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import Failure, Tape, TapeRows
+from mapreduce.engines.protocol.outcome import Failure
+from mapreduce.engines.protocol.record import Tape, TapeRows
 from mapreduce.engines.protocol.stages import tape_stage
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, Outcome, Peer, output_of
 
 JOB = "0" * 32

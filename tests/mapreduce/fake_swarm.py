@@ -21,17 +21,19 @@ from mapreduce.engines.protocol.changes import apply
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failures import INPUT_GONE, NOT_HELD
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import Failure, JobRecord, JobStatus, StageKind, born
+from mapreduce.engines.protocol.outcome import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.record import JobRecord, born
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT
 from mapreduce.engines.ring.leader.job_endings import dissolve_of
 from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.leader.locality import Locate, nowhere
-from mapreduce.engines.ring.replicas.placement import FAILING
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.fragments import Restart
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
+from membership.bounds import NodeId
 from membership.features import LEVEL
-from membership.view import Member, NodeId, Status, View
+from membership.view import Member, Status, View
 from p2p.messages.leader_worker import JOB_KINDS, pack_record, unpack_record
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat
 from p2p.storage.disk import REFUSALS

@@ -9,12 +9,12 @@ from typing import Any
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, TapeRows
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
+from mapreduce.engines.protocol.record import TapeRows
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.worker.saves import save_number
 from mapreduce.fragments import FailedCall, Trial
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm
 from tests.mapreduce.fake_swarm import Peer, changed, output_of, plan, plan_with, step
 

@@ -12,12 +12,13 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TypeVar
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import LOCAL_REGISTER, RegisterConfig
 from membership.consensus.effects import Committed, RegisterEffect, RegisterEvent, Report, Save, SendTo
 from membership.consensus.messages import RegisterMessage
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
+from membership.consensus.register import Group, GroupPlace, Record
 from membership.consensus.registers import Registers
-from membership.view import NodeId
 
 KEY = "k"
 Event = TypeVar("Event", bound=RegisterEvent)

@@ -14,12 +14,13 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN, SwimConfig
 from membership.swim.effects import Announce, Effect, Event, Knock, Persist, Send
 from membership.swim.messages import Message
 from membership.swim.swim import Swim
 from membership.swim.table import MemberTable
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 
 NOBODY = NodeId("")
 CONNECTED_S = 45.0  # whoever said something within this time is still connected

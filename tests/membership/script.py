@@ -23,6 +23,7 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN, LOCAL
 from membership.swim.effects import (
     Announce,
@@ -52,7 +53,7 @@ from membership.swim.messages import (
     SyncState,
 )
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from tests.membership.cluster import Cluster, record
 
 DASHES = "----"

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.features import LEVEL, RELEASE, level_of, release_of, said_of_us
-from membership.view import Member, NodeId
+from membership.view import Member
 
 
 def member(name: str, level: object) -> Member:

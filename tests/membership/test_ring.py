@@ -12,11 +12,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.errors import EmptyRing
-from membership.ring import Ring, RingPeer
+from membership.ring import Ring
 from membership.ring_loads import assign
-from membership.ring_types import key_position, peer_positions
-from membership.view import Member, NodeId
+from membership.ring_types import RingPeer, key_position, peer_positions
+from membership.view import Member
 
 KEYS = [f"key-{number}" for number in range(200)]
 

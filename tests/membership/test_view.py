@@ -9,7 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from membership.view import Member, NodeId, Status, View, supersedes
+from membership.bounds import NodeId
+from membership.view import Member, Status, View, supersedes
 
 A, S, D, L = Status.ALIVE, Status.SUSPECT, Status.DEAD, Status.LEFT
 

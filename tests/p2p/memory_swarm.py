@@ -12,10 +12,11 @@ from typing import Any
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.reports.traces.archive import Archive
+from membership.bounds import NodeId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId
+from membership.view import BULK_PORT_META, Member
 from p2p.answers.part_descriptions import PartDescriptions
 from p2p.core.ring_clock import RingClock
 from p2p.files.name_files import NameFiles
@@ -30,12 +31,9 @@ from p2p.peer.parts import EngineParts, OwnLimits
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
-from p2p.transport.addresses import BULK_PORT_META
 from p2p.transport.keys import generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tests.p2p.memory_transport import MemoryNetwork, MemoryTransport
-
-__all__ = ["Asker", "MemorySwarm"]
 
 KEYS = generate("home", new_key_pair)
 WIRE = wire_format()

@@ -30,8 +30,6 @@ from p2p.transport.interface import (
 from p2p.transport.keys import KeySet
 from p2p.transport.zap import OTHER_CLUSTER, UNKNOWN_KEY
 
-__all__ = ["MemoryNetwork", "MemoryTransport"]
-
 QUEUE_LIMIT = 512  # control frames in an inbox
 BULK_QUEUE_LIMIT = 8
 MAX_NOTICES = 4_096

@@ -15,8 +15,6 @@ from typing import NamedTuple
 
 import pytest
 
-__all__ = ["Power"]
-
 
 class _Named(NamedTuple):
     """What a synced name stood for. Only a plain file has `content`."""

@@ -9,10 +9,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.messages import HeldGroup
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind, StageRecord, Winner, born
-from membership.consensus.register import AcceptorId, Group, GroupPlace
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner, born
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, GroupPlace
 from membership.ring import Ring
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
 from p2p.jobs.results.check_schedule import SETTLE_S
 from p2p.jobs.results.result_holder import ResultHolder
 from p2p.jobs.results.result_records import ResultRecords

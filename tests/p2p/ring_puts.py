@@ -14,8 +14,6 @@ from p2p.messages.entries import Entry
 from p2p.storage.segments import FILE_STAGE
 from tests.p2p.memory_swarm import Asker, MemorySwarm
 
-__all__ = ["BLOCK", "content", "copies", "entry_of", "holders", "put"]
-
 BLOCK = 10_000
 
 

@@ -8,8 +8,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from membership.view import NodeId
-from p2p.storage.segments import WHOLE, Entry, EntrySource
+from membership.bounds import NodeId
+from p2p.storage.entries import WHOLE, Entry
+from p2p.storage.segments import EntrySource
 from p2p.storage.store import Store
 from p2p.transfers.bulk import Bulk
 from p2p.transfers.inbound import Answer

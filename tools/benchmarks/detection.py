@@ -27,7 +27,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from membership.view import NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Status
 from p2p.client.local_peers import LocalPeers, PeerProcess
 from p2p.errors import WireError
 from p2p.messages.questions import AskMembers, MembersAre

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 from typing import TypeVar
 
-__all__ = ["in_turns"]
-
 Side = TypeVar("Side")
 Figure = TypeVar("Figure")
 

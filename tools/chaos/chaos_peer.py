@@ -11,8 +11,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import Place
 from tools.chaos.report.journal import Incident
 
-__all__ = ["ChaosPeer", "PeerState", "PeerWouldNotStart", "all_below", "listing"]
-
 
 class PeerWouldNotStart(Exception):
     """A peer ended, or said nothing, before it was ready; the text holds the end of its log."""

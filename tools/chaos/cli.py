@@ -24,8 +24,6 @@ from tools.chaos.selection import run_selection
 from tools.chaos.storm import Settings, Storm
 from tools.chaos.workloads import WORKLOADS
 
-__all__ = ["main"]
-
 INTERRUPTED = 130
 SETTLE_SHARE = 2 / 3  # of results' time to live: by then their copies must be there again
 

@@ -43,8 +43,6 @@ from tools.chaos.chaos_peer import ChaosPeer, PeerState, PeerWouldNotStart
 from tools.chaos.injectors.faults import Place, Surroundings
 from tools.chaos.report.journal import Journal
 
-__all__ = ["NO_FILE", "Cluster", "Mark", "is_set_aside", "mark_of"]
-
 START_LIMIT_S = 30.0
 STOP_LIMIT_S = 10.0
 LEAVE_LIMIT_S = 20.0

@@ -11,8 +11,6 @@ from dataclasses import dataclass, field
 
 from tools.chaos.workloads import Expected
 
-__all__ = ["ROWS", "Invariants", "difference"]
-
 MAX_TEXTS = 50
 
 ROWS: Mapping[str, str] = {

@@ -40,8 +40,6 @@ from tools.chaos.cluster import Cluster, is_set_aside
 from tools.chaos.invariants import Invariants, difference
 from tools.chaos.workloads import Expected, Workload, parts_of
 
-__all__ = ["Bounds", "JobRun", "Phase", "Style", "copies_of"]
-
 ASKED_PEERS = 3
 LOG_SLACK_S = 1.0
 

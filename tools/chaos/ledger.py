@@ -23,10 +23,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 
 from mapreduce.engines.protocol.record import JobRecord
-from membership.consensus.acceptor import Vote
-from membership.consensus.register import AcceptorId, Ballot, GroupPlace, majority
-
-__all__ = ["Chosen", "Ledger"]
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Ballot, GroupPlace, majority
+from membership.consensus.vote_format import Vote
 
 Where = tuple[GroupPlace, Ballot]
 

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import argparse
 
-__all__ = ["count", "size"]
-
 _SUFFIXES = {"KB": 1_000, "MB": 1_000_000, "GB": 1_000_000_000}
 _MOST = 64
 

@@ -10,8 +10,6 @@ import functools
 import os
 from pathlib import Path
 
-__all__ = ["descendants", "descriptors", "resident_bytes"]
-
 
 def descriptors(pid: int) -> int:
     """Return how many descriptors a process has open; 0 where that is not known."""

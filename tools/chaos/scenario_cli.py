@@ -24,8 +24,6 @@ from tools.chaos.options import count, size
 from tools.chaos.scenarios import VICTIMS, Blow, Setup, Trial, run_trials, shortfall, table
 from tools.chaos.workloads import JOBS, Workload, expected_of
 
-__all__ = ["SCENARIOS", "run_scenario"]
-
 DEFAULT_CACHE = Path(tempfile.gettempdir()) / "ringreduce-chaos-cache"
 ID_BYTES = 10
 

@@ -38,8 +38,6 @@ from tools.chaos.report.recovery import percentile
 from tools.chaos.watching import Span, Watching
 from tools.chaos.workloads import Expected, Workload, parts_of
 
-__all__ = ["VICTIMS", "Blow", "Result", "Setup", "Trial", "run_trials", "share_done", "shortfall", "table"]
-
 VICTIMS = ("leader", "submission", "worker")
 TRIAL_LIMIT_S = 900.0
 BORN_LIMIT_S = 60.0

@@ -19,8 +19,6 @@ from pathlib import Path
 
 from tools.chaos.injectors.network import CHOICE
 
-__all__ = ["parts", "run_selection"]
-
 NETWORK = "proxies"
 
 

@@ -38,8 +38,6 @@ from tools.chaos.report.journal import Incident, Journal
 from tools.chaos.watching import Watching
 from tools.chaos.workloads import Expected, Workload, expected_of, make_mix
 
-__all__ = ["Settings", "Storm"]
-
 TURN_S = 0.05
 PUT_OFF_S = 0.3
 SAY_EVERY_S = 5.0

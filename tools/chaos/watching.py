@@ -20,8 +20,6 @@ from p2p.errors import PeerError
 from p2p.storage.removals import REMOVED_PREFIX
 from tools.chaos.cluster import Cluster
 
-__all__ = ["Span", "Watching"]
-
 LOOK_EVERY_S = 0.2
 ASK_EVERY_S = 1.0
 MAX_SPANS = 100_000

@@ -19,17 +19,6 @@ from typing import Any
 
 from tools.benchmarks import inputs as bench_inputs
 
-__all__ = [
-    "JOBS",
-    "WORKLOADS",
-    "Expected",
-    "Workload",
-    "WorkloadFailed",
-    "expected_of",
-    "make_mix",
-    "parts_of",
-]
-
 JOBS = Path(__file__).parent / "jobs"
 EMBEDDED_LIMIT_S = 600.0
 WORDS_A_LINE = 12

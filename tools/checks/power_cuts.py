@@ -34,8 +34,6 @@ from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.local_tables import LocalTable
 from mapreduce.records.outputs.partial_output import replace_files
 
-__all__ = ["WAYS", "Way", "before_each_step"]
-
 ROWS = 4
 MANY_FILES = 200  # these are synced by another call
 IMAGE_BYTES = 8 << 20

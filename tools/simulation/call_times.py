@@ -28,8 +28,6 @@ from mapreduce.extensions.calls.direct.waiting import Call
 from mapreduce.extensions.calls.pool import CHUNKS_PER_WORKER_ELSEWHERE
 from tools.simulation.chance import child_random
 
-__all__ = ["Run", "TimedWorld"]
-
 WORK_S = 30.0
 SLOTS = 4
 

@@ -53,8 +53,6 @@ from mapreduce.extensions.calls.direct.waiting import Call
 from tools.simulation.chance import child_random
 from tools.simulation.world import Violation
 
-__all__ = ["FAULTS", "FLAWS", "CallWorld"]
-
 FAULTS = ("lost", "doubled", "late", "busy", "refused", "slow call", "killer", "cancelled", "hungry", "hang")
 FLAWS = ("killing site", "small site")
 HEAL_AT_S = 10.0

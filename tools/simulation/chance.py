@@ -10,8 +10,6 @@ from __future__ import annotations
 from hashlib import blake2b
 from random import Random
 
-__all__ = ["child_random"]
-
 
 def child_random(seed: int, *names: str | int) -> Random:
     """The generator of the subsystem ``names`` in the world of ``seed``; the same arguments give the same

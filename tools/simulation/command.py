@@ -32,8 +32,6 @@ from tools.simulation.kinds import Fault
 from tools.simulation.scenario import Outcome, Scenario, never_fired, run_scenario
 from tools.simulation.trace import Trace
 
-__all__ = ["main"]
-
 ENOUGH_SEEDS = (
     100  # from so many on, a fault that was turned on and never happened is the simulator's failure
 )

@@ -26,8 +26,6 @@ from tools.simulation.network import Conditions
 from tools.simulation.node import Node, NodeState
 from tools.simulation.world import World
 
-__all__ = ["RATES", "Nemesis", "SwarmConfig", "draw_swarm_config"]
-
 RATES = frozenset({Fault.DROP, Fault.DUPLICATE, Fault.REORDER, Fault.DELAY})
 
 MOVED_PORT = 20_000  # a restart elsewhere takes the next port above it

@@ -22,18 +22,17 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 
+from membership.bounds import NodeId
 from membership.swim.config import SwimConfig
 from membership.swim.effects import Announce, Effect, Event, Knock, Send
 from membership.swim.messages import Message
 from membership.swim.swim import Swim
 from membership.swim.table import MemberTable
-from membership.view import Member, NodeId
+from membership.view import Member
 from p2p.messages.wire import Envelope
 from p2p.peer.message_table import wire_format
 from p2p.transport.interface import IN_USE_S
 from tools.simulation.chance import child_random
-
-__all__ = ["Fleet", "FleetConfig", "Traffic"]
 
 SAMPLE_EVERY = 101  # a prime: it does not keep step with rounds
 

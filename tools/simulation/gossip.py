@@ -25,13 +25,11 @@ from dataclasses import dataclass, field, replace
 from math import log, log2, sqrt
 from statistics import fmean, median
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN, SwimConfig
 from membership.swim.effects import Event, MemberDied, MemberSuspected, MemberUpdated
-from membership.view import NodeId
 from tools.simulation.chance import child_random
 from tools.simulation.fleet import Fleet, FleetConfig
-
-__all__ = ["ROUGH_NODES_MAX", "Calm", "Rough", "Verdict", "measure_calm", "measure_rough", "verdicts"]
 
 VICTIMS = 8  # of each kind, killed at the same instant; the times are means over them
 WARM_UP_PERIODS = 5

@@ -8,8 +8,6 @@ from pathlib import Path
 
 from tools.simulation.gossip import Calm, Rough
 
-__all__ = ["draw", "why_not"]
-
 
 def why_not(path: Path) -> str | None:
     """Why a plot cannot be written to ``path``, in one line that says how to mend it; None where it can."""

@@ -14,14 +14,13 @@ Checked in every step, on the node that took it:
 
 from __future__ import annotations
 
+from membership.bounds import NodeId
 from membership.swim.messages import Ack, Gossip, Ping, PingRequest, SyncState
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from tools.simulation.node import Node
 from tools.simulation.swim_process import SwimProcess
 from tools.simulation.world import Violation
-
-__all__ = ["Invariants", "brief"]
 
 
 class Invariants:

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-__all__ = ["COMMANDS", "Fault"]
-
 
 class Fault(StrEnum):
     """One way in which a world can hurt the code in it."""

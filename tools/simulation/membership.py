@@ -12,10 +12,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from random import Random
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN, LOCAL, SwimConfig
 from membership.swim.effects import ConflictingIdentity
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from tools.simulation.chance import child_random
 from tools.simulation.faults import Nemesis, SwarmConfig, draw_swarm_config
 from tools.simulation.invariants import Invariants, brief
@@ -26,8 +27,6 @@ from tools.simulation.ports import Ports
 from tools.simulation.swim_process import SwimProcess, WireCodec
 from tools.simulation.trace import Trace
 from tools.simulation.world import ObjectCodec, Violation, World
-
-__all__ = ["MembershipScenario", "healing_limit_s", "membership_maker"]
 
 WALL_CLOCK_AT_START_MS = 1_700_000_000_000
 SESSION_JITTER = 1000  # two processes that start from copies of one disk must not have the same session

@@ -26,8 +26,6 @@ from typing import NamedTuple
 
 from tools.simulation.kinds import Fault
 
-__all__ = ["Conditions", "Datagram", "Network"]
-
 MAX_REMEMBERED = 512  # datagrams kept for late replay; older ones are forgotten
 MIN_REPLAY_AGE_S = 2.0
 

@@ -23,8 +23,6 @@ from enum import StrEnum
 from random import Random
 from typing import Protocol
 
-__all__ = ["INBOX_MAX", "Clock", "Disk", "Node", "NodeState", "Process", "Program"]
-
 INBOX_MAX = 1000  # what a paused process's socket holds; more is dropped, as a full socket buffer does
 
 

@@ -25,8 +25,6 @@ from tools.simulation.node import Node, NodeState
 from tools.simulation.swim_process import SwimProcess
 from tools.simulation.world import World
 
-__all__ = ["Ports"]
-
 PAUSED_POLL_S = 0.05
 
 

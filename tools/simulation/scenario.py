@@ -19,8 +19,6 @@ from tools.simulation.kinds import Fault
 from tools.simulation.trace import Trace
 from tools.simulation.world import Violation, World
 
-__all__ = ["Outcome", "Scenario", "never_fired", "run_scenario"]
-
 POLL_S = 0.5  # how often the healed world is asked whether it has come to its end
 
 

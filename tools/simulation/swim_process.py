@@ -4,14 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from membership.bounds import NodeId
 from membership.swim.effects import Announce, ConflictingIdentity, Effect, Knock, Persist, Send
 from membership.swim.swim import Swim
-from membership.view import NodeId
 from p2p.messages.wire import Envelope, WireFormat
 from p2p.peer.message_table import wire_format
 from tools.simulation.node import Node
-
-__all__ = ["SwimProcess", "WireCodec"]
 
 _WIRE = wire_format()
 

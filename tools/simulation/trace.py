@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from hashlib import blake2b
 
-__all__ = ["Trace"]
-
 MAX_LINES = 2_000_000  # a replay that is longer drops its later lines and says so; the hash goes on
 
 

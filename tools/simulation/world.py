@@ -22,8 +22,6 @@ from tools.simulation.network import Datagram, Network
 from tools.simulation.node import INBOX_MAX, Node, NodeState, Program
 from tools.simulation.trace import Trace
 
-__all__ = ["Codec", "ObjectCodec", "Violation", "World"]
-
 MAX_STEPS = 2_000_000
 MAX_OVERDUE_TICKS = 100
 NOTICEABLE_LAG_S = 0.02

@@ -47,20 +47,6 @@ from mapreduce.tasks.caching.notes import (
 from mapreduce.tasks.caching.reads import has_tag, reads_in, written_in
 from mapreduce.tasks.caching.result_entries import Stored, Summary
 
-__all__ = [
-    "Today",
-    "Unused",
-    "accepted_by_true",
-    "changes",
-    "counted",
-    "decided",
-    "passed_for_changes",
-    "stored_of",
-    "unused_results",
-    "usable_rows",
-    "used_versions",
-]
-
 SHOWN_CHANGES = 3
 SHOWN_OFFERS = 3
 MAX_TIME_NS = 1 << 62  # a damaged count must not make the time of new entries overflow

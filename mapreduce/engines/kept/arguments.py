@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.inherited.preamble import setup_in
 from mapreduce.packing.user_code.inherited.watched_arguments import WatchedArguments
 from mapreduce.tasks.noticing import hooks
 
-__all__ = ["ArgumentReads", "present_arguments"]
-
 _OF_A_BARE_WORKER = ("-c",)
 
 

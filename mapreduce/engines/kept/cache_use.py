@@ -35,11 +35,10 @@ from mapreduce.tasks.caching import projects
 from mapreduce.tasks.caching.cached import FAIL, WAIT, Cached
 from mapreduce.tasks.caching.change_rules import COUNTDOWN_S, MANY_RESULTS, both_ways_on, with_other_spellings
 from mapreduce.tasks.caching.notes import FINISHED, OPENED_BY, STORED_BY, USED_BY, note
-from mapreduce.tasks.caching.result_store import Caches, Summary
+from mapreduce.tasks.caching.result_entries import Summary
+from mapreduce.tasks.caching.result_store import Caches
 from mapreduce.tasks.noticing import differences
 from mapreduce.tasks.noticing.notices import Notice
-
-__all__ = ["NOTHING", "CacheUse", "Occasion", "count_down"]
 
 NOTHING = Summary((), 0)
 TICK_S = 5

@@ -39,14 +39,13 @@ from mapreduce.reports.traces.run_summary import EQUAL_PREFIX, SAFE_PREFIX, coun
 from mapreduce.system.line_starts import say
 from mapreduce.system.warning_lines import PREFIX
 from mapreduce.tasks.caching.cached import Cached
-from mapreduce.tasks.caching.result_store import Caches, Summary
+from mapreduce.tasks.caching.result_entries import Summary
+from mapreduce.tasks.caching.result_store import Caches
 from mapreduce.tasks.noticing.differences import collecting_failures
 
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import RunOptions
     from mapreduce.reports.report.result import Result
-
-__all__ = ["JobCaches", "has_versions", "run_with_caches"]
 
 
 def run_with_caches(engine: Engine, job: PlannedJob, inputs: Sequence[str], options: RunOptions) -> Result:

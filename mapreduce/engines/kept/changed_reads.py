@@ -59,8 +59,6 @@ from mapreduce.tasks.caching.result_entries import Stored
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.noticing.notices import Notice
 
-__all__ = ["UsersSide"]
-
 _OUR_FOLDER = os.path.join(DEFAULT_KEEP_IN, "")  # What changes there is no edit.
 MAX_ROW_FILES = 20  # Of those that a run has lacked, so many are noted, for the advice of the next.
 

@@ -20,8 +20,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached import Cached
     from mapreduce.tasks.caching.result_entries import Stored
 
-__all__ = ["RowChange", "finders", "guarded"]
-
 
 @dataclass(frozen=True, slots=True)
 class RowChange:

@@ -33,8 +33,6 @@ from mapreduce.packing.user_code.whose_code import places_of
 from mapreduce.system.difference_rule import catching, report
 from mapreduce.tasks.noticing import differences
 
-__all__ = ["Checker"]
-
 _NOT_RECORDED = "what its tasks used was not recorded: it was too much"
 
 

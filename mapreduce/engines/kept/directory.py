@@ -38,8 +38,6 @@ from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.whole_files import discard, renamed
 from mapreduce.system.work_directory import WorkDirectory
 
-__all__ = ["KeptDirectory", "KeptName", "by_name", "linked"]
-
 _LOCK = "lock"
 _CHECKSUM_CHARS = 32
 

@@ -13,8 +13,6 @@ from mapreduce.system.changes.contents import read_range
 from mapreduce.system.secret_names import SECRET_WORD
 from mapreduce.tasks.caching.read_states import PRESENT, SETTINGS_BYTES, is_secret, state_of_settings
 
-__all__ = ["earlier_state_of_file"]
-
 WHOLE_BYTES = 1 << 20  # of a larger file, only samples counted
 SAMPLES = 16
 

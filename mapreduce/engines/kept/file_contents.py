@@ -24,8 +24,6 @@ from mapreduce.system.changes.digest_cache import fast_digest, small_digests
 from mapreduce.system.changes.file_versions import FileVersion
 from mapreduce.system.changes.locks import program_waits
 
-__all__ = ["Watched", "digest_of", "digest_of_ranges"]
-
 READ_BYTES = 1 << 20
 
 

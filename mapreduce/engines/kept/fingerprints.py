@@ -33,8 +33,6 @@ from mapreduce.packing.user_code.state.reach import Sources, reach
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES
 from mapreduce.system.optional_files import read_in
 
-__all__ = ["Fingerprint", "fingerprint", "own_definitions", "package_digests"]
-
 MAX_PATHS = 10_000
 _FIND_ANY_CODE = frozenset({"__import__", "import_module", "spec_from_file_location", "__subclasses__"})
 

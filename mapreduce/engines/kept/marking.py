@@ -31,8 +31,6 @@ from mapreduce.packing.specs.options import JobOptions
 from mapreduce.plan import execution_order, lineage
 from mapreduce.planned import MAP_SIDE, Keep, PlannedJob, PlannedStep
 
-__all__ = ["marked", "row_classes"]
-
 _NAME_CHARS = 64
 
 

@@ -14,8 +14,6 @@ from itertools import islice
 
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["matched_files", "named_files", "strings_in"]
-
 MAX_PATH_CHARS = 1_024
 MAX_QUERY_CHARS = 64 << 10
 MAX_FIELDS = 64

@@ -11,8 +11,6 @@ from mapreduce.tasks.caching.notes import FAILED, note, noted
 from mapreduce.tasks.caching.reads import Read
 from mapreduce.tasks.caching.result_entries import Stored
 
-__all__ = ["Lack", "lacked_tags", "lacks_in"]
-
 
 class Lack(NamedTuple):
     """A variable or file that workers lacked.

@@ -11,8 +11,6 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
 
-__all__ = ["RunningAction", "one_action", "running_action"]
-
 
 class RunningAction(NamedTuple):
     """What the jobs of an action share. The dictionaries have the name of each cache that it has opened.

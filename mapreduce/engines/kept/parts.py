@@ -15,19 +15,6 @@ from mapreduce.planned import Keep, PlannedStep
 if TYPE_CHECKING:
     from mapreduce.engines.kept.uses import Use
 
-__all__ = [
-    "FORMAT",
-    "Digests",
-    "Done",
-    "Note",
-    "Part",
-    "Record",
-    "StepReuse",
-    "Store",
-    "digest",
-    "told_apart",
-    "values_of",
-]
 
 FORMAT = 1
 

@@ -24,8 +24,6 @@ from mapreduce.records.inputs.local_files import absolute
 from mapreduce.system.exclusions import Exclusions
 from membership.features import LEVEL, RELEASE
 
-__all__ = ["NUMBERED", "Recipes"]
-
 # What `task` tells user code of its position in the job; jobs for mrjob and Hadoop get all of it.
 NUMBERED = frozenset({"task_id", "mapreduce.extensions.mrjobs", "mapreduce.extensions.streaming"})
 _ASKED = (*NUMBERED, "task", "step", "input_path")

@@ -75,8 +75,6 @@ from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup
 from mapreduce.tasks.noticing import hooks, surroundings
 
-__all__ = ["Recorder"]
-
 _READING_SOURCE = frozenset({"inspect", "linecache", "tokenize"})
 _FOR_THE_USER = hooks.USER, hooks.LIBRARY, hooks.UNSURE
 _ENVIRON_WRAPPERS = "", "os", "posixpath", "collections.abc"

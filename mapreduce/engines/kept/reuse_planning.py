@@ -72,8 +72,6 @@ from mapreduce.planned import Keep, PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.warning_lines import KeepLine, ReuseLine
 
-__all__ = ["ReusePlan"]
-
 _Kept = TypeVar("_Kept", Part, Note)
 _LOST = "a kept part is lost or damaged"
 

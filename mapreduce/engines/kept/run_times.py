@@ -20,8 +20,6 @@ from pathlib import Path
 
 from mapreduce.system.optional_files import names_in, read_in, state_directory
 
-__all__ = ["noting_run", "run_times"]
-
 MAX_RUNS = 50  # of one cache's name
 
 

@@ -19,8 +19,6 @@ from mapreduce.system.sharing.paths import is_bytecode
 from mapreduce.system.sharing.watcher import Watcher
 from mapreduce.system.sharing.working_folder import WorkingFolder
 
-__all__ = ["SharedWrites"]
-
 
 class SharedWrites:
     """The writes of one worker, task by task."""

@@ -28,8 +28,6 @@ from xxhash import xxh3_64_hexdigest
 
 from mapreduce.packing.user_code.state.reach import may_read_descriptions
 
-__all__ = ["WHOLE", "ModuleSource", "counted", "source_of", "strings_near"]
-
 WHOLE = "*"
 _THIS_MODULE = ""
 _DESCRIBED = "__doc__"  # among the definitions that count: so do docstrings and annotations

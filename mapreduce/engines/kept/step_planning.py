@@ -24,8 +24,6 @@ from mapreduce.planned import Keep, PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import STABLE_TASKS, InputSource
 from mapreduce.records.readers import Csv, JsonLines, Parquet, Text
 
-__all__ = ["INPUT_LABEL", "StepPlanner", "is_vouched_for"]
-
 _Identities = dict[str, list[str | None]]  # by the name of an input; None if it has no identity
 INPUT_LABEL = "the input"  # begins the stored labels of a step's inputs
 MAX_NAMED_INPUTS = 5_000

@@ -36,8 +36,6 @@ from mapreduce.records.columns.checks import has_typed_rows
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.styles import style_of
 
-__all__ = ["KeptJob", "KeptSteps", "fetcher"]
-
 # These have been applied to the job, or concern only its end.
 _NOT_AGAIN = (
     *("keep", "encoding", "errors", "on_bad_record", "job_id", "report", "bad_records", "on_trace"),
@@ -111,7 +109,7 @@ class KeptSteps:
     def write(self, keep_id: str, path: str | os.PathLike[str], *, overwrite: bool = False) -> None:
         """Publish the parts of a completed step that was kept with an `out_format`."""
         from mapreduce.records.outputs.destinations import destination_of
-        from mapreduce.records.outputs.publishing import writing
+        from mapreduce.records.outputs.part_writing import writing
 
         done = self.done(keep_id)
         store = self._kept[keep_id].store

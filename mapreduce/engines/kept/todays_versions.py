@@ -23,8 +23,6 @@ from mapreduce.tasks.caching.notes import SIDE_FILE
 from mapreduce.tasks.caching.reads import VARIABLE
 from mapreduce.tasks.caching.result_entries import Stored, Summary
 
-__all__ = ["Change", "ChangesOf", "counting", "todays_versions"]
-
 
 class Change(NamedTuple):
     """A file or variable that differs from a version's note.

@@ -35,8 +35,6 @@ from mapreduce.packing.user_code.whose_code import ENGINE_MODULES, OUR_PACKAGES,
 from mapreduce.records.values import class_lookup
 from mapreduce.tasks.child.shared_folder import current_folder
 
-__all__ = ["StepCode", "UsedModules", "imported_distributions"]
-
 # A glob pattern with a slash. Group 1 is the folder before its first wildcard.
 _FOLDER_PATTERN = re.compile(r"([^*?]*/|(?=\*.*/))[^/*?]*[*?].*")
 _TIME_OR_MODE_NAME = re.compile(r"X_OK|get[cm]time|st_[cm]time(_ns)?|st_mode")

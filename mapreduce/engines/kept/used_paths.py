@@ -28,8 +28,6 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.optional_files import read_in
 from mapreduce.tasks.child.shared_folder import current_folder
 
-__all__ = ["MAX_PROCESS_FILES", "SYSTEM_FOLDERS", "JobContext", "UsedPaths"]
-
 MAX_PROCESS_FILES = 2_000
 MAX_ITEM_FILES = 50_000
 

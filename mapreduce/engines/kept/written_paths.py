@@ -15,8 +15,6 @@ from mapreduce.engines.kept.uses import Use
 from mapreduce.packing.user_code.whose_code import OUR_FOLDERS, is_users_file
 from mapreduce.records.inputs.local_files import absolute
 
-__all__ = ["NO_FILE", "WrittenPaths", "full_path", "is_own", "upwards"]
-
 NO_FILE = re.compile(r"/dev/(?!shm/)|/proc/|/sys/|/run/user/")
 
 

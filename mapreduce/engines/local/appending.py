@@ -17,8 +17,6 @@ from mapreduce.records.outputs.part_writing import WRITE_BYTES, writing
 from mapreduce.records.outputs.styles import Style, style_of
 from mapreduce.tasks.common.orders import TaskDone
 
-__all__ = ["appended", "check_columns"]
-
 
 def appended(
     done: Sequence[TaskDone],

@@ -12,8 +12,6 @@ from mapreduce.packing.user_code import held_sources
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 from mapreduce.system.changes.stamps import MISSING, Stamp, stamp_of
 
-__all__ = ["CodeOnDisk"]
-
 
 class CodeOnDisk:
     """Compares the files with what it saw when it last looked."""

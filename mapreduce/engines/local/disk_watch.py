@@ -13,8 +13,6 @@ from math import inf
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.system.plain_text import size_text
 
-__all__ = ["DiskWatch"]
-
 LEAST_TASKS = 3  # fewer say too little
 LOOK_EVERY_S = 1.0
 

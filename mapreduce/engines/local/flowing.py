@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from mapreduce.engines.local.results import Part
     from mapreduce.reports.report.result import Result
 
-__all__ = ["FlowingJob"]
 
 STOP_WAIT_S = 5.0  # a job that takes longer to end, as in an outage, ends unobserved
 

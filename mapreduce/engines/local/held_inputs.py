@@ -17,8 +17,6 @@ from dataclasses import replace
 from mapreduce.plan import Split
 from mapreduce.tasks.division.input_stamps import SMALL_BYTES
 
-__all__ = ["HeldInputs"]
-
 COPIED_BYTES = SMALL_BYTES
 
 

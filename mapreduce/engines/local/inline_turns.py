@@ -18,8 +18,6 @@ from contextlib import contextmanager
 
 from mapreduce.frames import current_frames
 
-__all__ = ["inline_turn"]
-
 LOOK_EVERY_S = 1.0
 
 

@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from mapreduce.records.inputs.split_planning import InputSource
     from mapreduce.records.outputs.publishing import Output
 
-__all__ = ["LocalAttempts", "RemoteWorkers", "Sums", "Workers"]
 
 POLL_S = 0.2
 # So long a task that has to end may take to say where it is.

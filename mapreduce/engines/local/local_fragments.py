@@ -27,9 +27,8 @@ from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, StepSetup, Task
 from mapreduce.tasks.division.rest_requests import request_path, request_rest
 
 if TYPE_CHECKING:
-    from membership.view import NodeId
+    from membership.bounds import NodeId
 
-__all__ = ["LocalFragments"]
 
 DISK_BYTES_PER_S = 200 << 20
 DISK_SHARE = 0.25  # of the free space, for all tapes

@@ -16,7 +16,6 @@ from mapreduce.system.plain_text import size_text
 if TYPE_CHECKING:
     from mapreduce.records.shuffle.run_ranges import RunRange
 
-__all__ = ["free_runs", "is_disk_tight", "task_resources"]
 
 # A step's shuffle and its output may each be as large as its input. They should leave half of the free space.
 FREE_BYTES_PER_INPUT_BYTE = 4

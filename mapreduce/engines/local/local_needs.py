@@ -13,8 +13,6 @@ from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import usable_cores
 from mapreduce.system.resources import Resources, find_resources
 
-__all__ = ["resources_for"]
-
 HAS_VARIABLE = "RINGREDUCE_HAS"
 
 

@@ -16,8 +16,6 @@ from contextlib import contextmanager
 
 from mapreduce.reports.report.progress import BAR_AFTER_S, Progress, line, shown_fraction
 
-__all__ = ["shown_in_notebook"]
-
 
 @contextmanager
 def shown_in_notebook(

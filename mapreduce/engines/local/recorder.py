@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from mapreduce.packing.specs.options import RunOptions
     from mapreduce.reports.traces.trace import JobTrace
 
-__all__ = ["Recorder"]
 
 SNAPSHOT_PAUSE_S = 1.0
 MAX_SNAPSHOT_PAUSE_S = 60.0

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import JobTrace
     from mapreduce.system.work_directory import WorkDirectory
 
-__all__ = ["LocalResult", "Part", "SparePart", "blocks_of"]
 
 Part = str | bytes
 """A part of a result: the path of a run, or the run itself."""

@@ -32,15 +32,13 @@ from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import InputSource
-from mapreduce.records.outputs.publishing import writing
+from mapreduce.records.outputs.part_writing import writing
 from mapreduce.reports.report.job_report import reuse_text
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import ReuseLine
 from mapreduce.system.work_directory import WorkDirectory
 from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup, TaskDone
 from mapreduce.tasks.parent.warm_pool import WarmChildPool
-
-__all__ = ["ReusingJobRun", "keeping", "plan_only"]
 
 
 @contextmanager

@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from mapreduce.packing.user_code import class_table
 
-__all__ = ["SentClasses"]
-
 
 class SentClasses:
     """The names that each class had when the latest job was packed."""

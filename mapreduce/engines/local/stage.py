@@ -33,9 +33,8 @@ if TYPE_CHECKING:
     from mapreduce.engines.local.local_fragments import LocalFragments
     from mapreduce.reports.traces.live import Live
     from mapreduce.tasks.parent.child_pool import ChildDied
-    from membership.view import NodeId
+    from membership.bounds import NodeId
 
-__all__ = ["LocalStage", "death", "final_error", "out_of_time"]
 
 MAX_PASSED = 16  # retries that a child leaves to others before it takes one
 LAST_TRY_S = 12.0  # other tasks go before a call's last try for so long, which gives an outage time to end

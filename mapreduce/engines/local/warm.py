@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.parent.child_pool import ChildPool
     from mapreduce.tasks.parent.warm_pool import WarmChildPool
 
-__all__ = ["WarmWorkers", "name_on_peers", "warm_executor"]
 
 _lent: ContextVar[WarmWorkers | None] = ContextVar("warm workers", default=None)
 _on_peers: ContextVar[Callable[[PlannedJob], tuple[str, bool]] | None] = ContextVar("on peers", default=None)

@@ -12,8 +12,6 @@ from msgspec import Struct
 from mapreduce.packing.specs.bounds import Measures
 from membership.bounds import Finite, Many, Text, UInt
 
-__all__ = ["MAX_OPEN_SPANS", "CallNews"]
-
 MAX_OPEN_SPANS = 64
 
 

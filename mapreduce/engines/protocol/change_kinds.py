@@ -15,28 +15,7 @@ from mapreduce.engines.protocol.record import (
     Tape,
 )
 from mapreduce.packing.specs.spec import PackedColumn
-from membership.view import NodeId
-
-__all__ = [
-    "AddEvents",
-    "AddTapes",
-    "Cancel",
-    "Change",
-    "Commit",
-    "CommitTasks",
-    "CountCalls",
-    "DropStages",
-    "Fail",
-    "Finish",
-    "LoseTapes",
-    "Lost",
-    "LostTask",
-    "MoveTargets",
-    "NoteDeaths",
-    "OpenStage",
-    "Proposal",
-    "Redo",
-]
+from membership.bounds import NodeId
 
 
 class OpenStage(Struct, frozen=True, kw_only=True):

@@ -109,9 +109,7 @@ from mapreduce.engines.protocol.tallies import Tally, summed, tally_of
 from mapreduce.plan import MAX_TASKS
 from mapreduce.reports.traces.event_kinds import ROUTINE_KINDS
 from mapreduce.tasks.noticing import notices
-from membership.view import NodeId
-
-__all__ = ["apply", "changed"]
+from membership.bounds import NodeId
 
 MAX_ROUTINE_EVENTS = 192
 # The log must leave the record's room to the winners: without this, long errors would fill it.

@@ -16,11 +16,9 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_types import key_position
-from membership.view import NodeId
-
-__all__ = ["CAPACITY_FACTOR", "homes"]
 
 CAPACITY_FACTOR = 1.25
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, fields
 
-__all__ = ["JobsConfig"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class JobsConfig:

@@ -25,8 +25,6 @@ from mapreduce.engines.protocol.task_tapes import Gap, TaskTapes
 from mapreduce.fragments import Fragment, TapeExtent
 from mapreduce.reports.traces.live import Live
 
-__all__ = ["MAX_TAPES", "Divisions", "Gap"]
-
 MAX_TAPES = 8_192  # of a stage at one time; fragments grow as this comes near
 THRIFT = 32  # long gaps take this fraction of the spare tapes
 SHORTEST_S = 0.5

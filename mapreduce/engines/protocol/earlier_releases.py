@@ -21,8 +21,6 @@ from mapreduce.errors import JobError
 from mapreduce.packing.specs.spec import JobPlan
 from membership.features import LEVEL
 
-__all__ = ["EARLIER_RELEASE", "is_of_earlier_release"]
-
 EARLIER_RELEASE: Final = Failure(
     kind=JobError.__name__,
     message=(

@@ -34,39 +34,10 @@ from msgspec import Struct, field
 
 from mapreduce.engines.protocol.change_kinds import Proposal
 from mapreduce.engines.protocol.messages import AttemptResult, HeldGroup, Message, Piece
-from mapreduce.engines.protocol.record import EventRecord, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import EventRecord, JobStatus, StageKind
 from mapreduce.fragments import FailedCall, Fragment, RestRequest
 from mapreduce.packing.specs.spec import InputSplit, PackedColumn
-from membership.view import NodeId
-
-__all__ = [
-    "Announce",
-    "CancelPush",
-    "CancelTask",
-    "DirectCalls",
-    "Drop",
-    "DropJob",
-    "Effect",
-    "Fetch",
-    "FetchPlan",
-    "Forget",
-    "FreeRuns",
-    "FreeTapes",
-    "Happened",
-    "JobEnded",
-    "LeaderEffect",
-    "Propose",
-    "Push",
-    "ReadInventory",
-    "RequestRest",
-    "RunTask",
-    "Send",
-    "StageSetup",
-    "Stalled",
-    "StepDown",
-    "TaskOutput",
-    "WorkerEffect",
-]
+from membership.bounds import NodeId
 
 
 class Send(Struct, frozen=True, kw_only=True):

@@ -41,8 +41,6 @@ from mapreduce.engines.protocol.row_trials import RowTrials
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import FailedCall, TapeExtent, Trial
 
-__all__ = ["MAX_REASON_CHARS", "MAX_TOLD", "FailedCalls", "given_up_limit"]
-
 MAX_REASON_CHARS = 200
 MAX_TOLD = 256  # to one attempt
 MOST_EXTRA_TRIES = 100  # a try may land on another peer than it should, or fail in another function

@@ -32,8 +32,6 @@ from math import inf
 from mapreduce.engines.protocol.task_pool import TaskPool, TaskState
 from mapreduce.fragments import Restart
 
-__all__ = ["FailureStreak"]
-
 STREAK_TASKS = 3
 UNKNOWN_TURNS_S = 5.0
 HOLD_S = 5.0

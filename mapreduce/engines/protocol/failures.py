@@ -9,22 +9,6 @@ from mapreduce.errors import Cause, JobDefinitionError
 from mapreduce.fallback_counts import NOTHING_WORKS
 from mapreduce.plan import task_name
 
-__all__ = [
-    "INPUT_GONE",
-    "NOT_BEGUN",
-    "NOT_HELD",
-    "NO_ROOM",
-    "blame_disk",
-    "final_failure",
-    "held_failure",
-    "is_discarded",
-    "is_for_lack_of_room",
-    "is_innocent",
-    "is_of_loading",
-    "may_retry",
-    "of_extra_slot",
-]
-
 INPUT_GONE = FailureKind.INPUT_GONE
 NOT_BEGUN = FailureKind.NOT_BEGUN
 

@@ -32,8 +32,6 @@ from mapreduce.engines.protocol.messages import ATTEMPTS_PER_BALLOT
 from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord
 
-__all__ = ["LEAST_LEAP", "MAX_GENERATION", "is_another_generation", "next_generation", "restarted"]
-
 LEAST_LEAP = 1 << 20
 MOST_LEAP = 1 << 30
 MAX_GENERATION = (1 << 64) // ATTEMPTS_PER_BALLOT - LEAST_LEAP

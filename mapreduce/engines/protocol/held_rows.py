@@ -49,8 +49,6 @@ from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool
 from mapreduce.fallback_counts import MOST_ROWS, NOTHING_WORKS, UNPROVEN_ROWS, has_results
 from mapreduce.fragments import MAX_FINISHED_BYTES, OUTAGE_ATTEMPTS, FailedCall, Fragment, Hold
 
-__all__ = ["HeldRows"]
-
 T = TypeVar("T")
 
 SPREAD_TASKS = 12

@@ -8,8 +8,6 @@ from __future__ import annotations
 from mapreduce.packing.specs.spec import MAX_COLUMN_BYTES, PackedColumn
 from mapreduce.records.values.columns import pack_column, unpack_column
 
-__all__ = ["thinned"]
-
 
 def thinned(keys: PackedColumn, most_bytes: int = MAX_COLUMN_BYTES) -> PackedColumn:
     """Leave out every other key until the rest fits."""

@@ -12,8 +12,6 @@ from itertools import accumulate, takewhile
 
 from mapreduce.engines.protocol.outcome import LeftOut
 
-__all__ = ["MAX_LINE_CHARS", "MAX_LISTED_BYTES", "bounded", "merged"]
-
 MAX_LISTED_BYTES = 64 << 10
 MAX_LINE_CHARS = 1_000
 _BASE_BYTES = 16  # so that there are at most 4,096 lines, as many as a field holds

@@ -70,25 +70,8 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from mapreduce.packing.specs.bounds import JobId
-from membership.bounds import UInt
+from membership.bounds import NodeId, UInt
 from membership.consensus.locks import Stamp
-from membership.view import NodeId
-
-__all__ = [
-    "AmendLocks",
-    "HasLocks",
-    "HeldLock",
-    "LockClaim",
-    "LockDenied",
-    "LockGranted",
-    "LockLost",
-    "PauseJob",
-    "ResumeJob",
-    "SayLocks",
-    "TellLocks",
-    "WantLocks",
-    "lock_key_of",
-]
 
 NAME_BYTES = 12
 MAX_CLAIMS = 1_024  # of one job at one peer; further ones are denied

@@ -42,11 +42,11 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 from msgspec.structs import astuple
 
-from mapreduce.engines.protocol.record import Failure, JobStatus, PackedUses, StageKind, TapeRows
+from mapreduce.engines.protocol.outcome import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.record import PackedUses, TapeRows
 from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.fragments import MAX_FINISHED_BYTES, MAX_GOOD_ROW_BYTES, FailedCall, Fragment
 from mapreduce.packing.specs.bounds import (
-    MAX_STEPS,
     Count,
     Counters,
     Hex,
@@ -58,49 +58,9 @@ from mapreduce.packing.specs.bounds import (
     Stage,
 )
 from mapreduce.packing.specs.spec import PackedColumn
-from mapreduce.plan import MAX_TASKS
+from mapreduce.plan import MAX_STEPS, MAX_TASKS
 from mapreduce.reports.traces.stack_times import MAX_PACKED_BYTES
 from membership.bounds import Few, Finite, Many, MaybeNode, Most, Text, UInt
-
-__all__ = [
-    "ATTEMPTS_PER_BALLOT",
-    "MAX_PACE",
-    "MAX_PACES",
-    "MAX_TRANSFER_ROWS",
-    "AskFate",
-    "AskInventory",
-    "AskOffer",
-    "AskRest",
-    "AttemptResult",
-    "Beat",
-    "CallFailure",
-    "Claim",
-    "Copied",
-    "CopyOrder",
-    "Dissolve",
-    "Done",
-    "DropOutputs",
-    "Failed",
-    "Finished",
-    "Grant",
-    "GrantItem",
-    "HeldAttempt",
-    "HeldGroup",
-    "Inventory",
-    "Message",
-    "Missing",
-    "Offer",
-    "Phase",
-    "Piece",
-    "Returned",
-    "Revoke",
-    "RowRange",
-    "Settled",
-    "ToLeader",
-    "ToWorker",
-    "Working",
-    "most_attempts",
-]
 
 MAX_PACE = 5.0
 MAX_PACES = 256

@@ -11,10 +11,7 @@ from msgspec import Struct
 
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.bounds import Index, LongText, Measures, Stage
-from membership.bounds import Finite, Many, MaybeNode, Text, UInt
-from membership.view import NodeId
-
-__all__ = ["NOBODY", "EventRecord", "Failure", "FailureKind", "JobStatus", "LeftOut", "StageKind", "Totals"]
+from membership.bounds import Finite, Many, MaybeNode, NodeId, Text, UInt
 
 NOBODY = NodeId("")
 

@@ -26,8 +26,6 @@ from mapreduce.engines.protocol.outcome import (
 from mapreduce.engines.protocol.tallies import Tally, summed
 from mapreduce.fragments import TapeExtent
 from mapreduce.packing.specs.bounds import (
-    MAX_STEPS,
-    MAX_TASKS,
     Count,
     Counters,
     Hex,
@@ -39,32 +37,9 @@ from mapreduce.packing.specs.bounds import (
     Stage,
 )
 from mapreduce.packing.specs.spec import PackedColumn
-from membership.bounds import Few, Finite, Many, MaybeNode, Most, Text, UInt
-from membership.consensus.register import AcceptorId
-from membership.view import NodeId
-
-__all__ = [
-    "MAX_USES_BYTES",
-    "NOBODY",
-    "EventRecord",
-    "Failure",
-    "JobRecord",
-    "JobStatus",
-    "PackedUses",
-    "PeerDeath",
-    "RecordHead",
-    "StageKind",
-    "StageRecord",
-    "StageTallies",
-    "StageUses",
-    "Tape",
-    "TapeRows",
-    "Totals",
-    "Winner",
-    "born",
-    "changed_tapes",
-    "with_lock_members",
-]
+from mapreduce.plan import MAX_STEPS, MAX_TASKS
+from membership.bounds import Few, Finite, Many, MaybeNode, Most, NodeId, Text, UInt
+from membership.consensus.acceptor_id import AcceptorId
 
 MAX_EVENTS = 512
 MAX_EVENT_CHARS = 1_024

@@ -14,18 +14,7 @@ from msgspec.structs import replace
 from mapreduce.context import MAX_COUNTER_CHARS, MAX_COUNTERS, can_name_a_counter
 from mapreduce.engines.protocol.messages import AttemptResult, Done
 from mapreduce.engines.protocol.outcome import Failure
-from mapreduce.packing.specs.spec import MAX_TASKS
-from mapreduce.plan import GROWN_TASKS
-
-__all__ = [
-    "MAX_DONE_IN_MESSAGE",
-    "MAX_MESSAGE_CHARS",
-    "exceeded_limit",
-    "in_messages",
-    "plain",
-    "reportable_cuts",
-    "reportable_failure",
-]
+from mapreduce.plan import GROWN_TASKS, MAX_TASKS
 
 MAX_MESSAGE_CHARS = 16 << 10
 MAX_DETAILS_CHARS = 64 << 10

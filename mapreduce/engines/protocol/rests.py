@@ -29,8 +29,6 @@ from collections.abc import Hashable
 from math import inf
 from typing import Generic, TypeVar
 
-__all__ = ["Rests"]
-
 STRIKES = 3
 FIRST_REST_S = 1.0
 LONGEST_REST_S = 30.0

@@ -26,8 +26,6 @@ from dataclasses import dataclass
 
 from mapreduce.fragments import FailedCall, Trial
 
-__all__ = ["RowTrials"]
-
 EVEN_STRIDES = 8  # then each stride adds this fraction of the rows that were passed
 _PAST_ALL_ROWS = 1 << 62
 

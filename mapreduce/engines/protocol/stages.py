@@ -24,7 +24,8 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.change_kinds import Change, Redo
 from mapreduce.engines.protocol.messages import Piece
-from mapreduce.engines.protocol.record import JobRecord, StageKind, Winner
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import JobRecord, Winner
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, KeptPart
 from mapreduce.packing.specs.task_counts import foreseen_excess
@@ -39,8 +40,6 @@ from mapreduce.plan import (
     weight_counter,
 )
 from mapreduce.records.inputs.sample_plan import quotas_of_pieces
-
-__all__ = ["Stage", "StageGraph", "TaskInput", "dropped_stages", "tape_stage"]
 
 TaskInput = InputSplit | Piece
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-__all__ = ["BAD_RECORDS", "LISTING", "TASKS", "Tally", "counters_of", "summed", "tally_of"]
-
 Tally = Mapping[str, int]
 
 TASKS: Final = "\0tasks"

@@ -33,9 +33,8 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from mapreduce.fragments import Fragment
-    from membership.view import NodeId
+    from membership.bounds import NodeId
 
-__all__ = ["GrantedAttempt", "Phase", "TaskPool", "TaskState"]
 
 MAX_DURATIONS = 512
 MAY_RUN_TWICE = 2  # attempts of one task under way at once, at the most

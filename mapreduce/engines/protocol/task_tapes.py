@@ -17,8 +17,6 @@ from typing import NamedTuple
 
 from mapreduce.fragments import TapeExtent
 
-__all__ = ["Gap", "TaskTapes"]
-
 QUICK_TIMES = 10  # a quick call takes at most so many times as long as its taping
 # Quick rows may cost this much to tape, and this share of the calls so far, in case slow ones follow.
 QUICK_ROWS_S = 0.25

@@ -32,8 +32,6 @@ from mapreduce.needs import CPU, GPU, MEMORY, Amounts, amounts_of, amounts_text
 from mapreduce.planned import PlannedJob
 from mapreduce.system.resources import find_gpus
 
-__all__ = ["await_needs", "backends_for_needs", "own_devices", "tasks_by_memory"]
-
 SCALE_UP_LIMIT_S = 600.0
 SCALE_UP_POLL_S = 0.5
 _ACCELERATORS = ("TPU", "HPU", "NPU", "MLU", "RBLN", "FURIOSA", "MBLT", "TTNPU", "neuron_cores")

@@ -22,8 +22,6 @@ from typing import Any
 from mapreduce.errors import ClusterUnavailable
 from mapreduce.extensions.backends.backend import Backend
 
-__all__ = ["Connections", "connected_for_session"]
-
 _lent: ContextVar[Connections | None] = ContextVar("connections", default=None)
 
 

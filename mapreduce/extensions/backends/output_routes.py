@@ -28,8 +28,6 @@ from mapreduce.records.outputs.staging import Staging
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import size_text
 
-__all__ = ["OutputRoute"]
-
 
 class OutputRoute:
     """How one job's parts reach its output.

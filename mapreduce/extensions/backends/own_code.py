@@ -26,8 +26,6 @@ from mapreduce.packing.specs.user_code_files import Imports
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.versions import own_platform
 
-__all__ = ["store_own_code", "unpack_own_code"]
-
 AskWorkers = Callable[[Collection[str]], Mapping[str, WorkerFacts]]
 
 

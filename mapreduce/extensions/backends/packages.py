@@ -18,8 +18,6 @@ from mapreduce.packing.specs.spec import JobEnvironment
 from mapreduce.packing.user_code.package_store import user_store
 from mapreduce.packing.user_code.versions import own_platform
 
-__all__ = ["packages_on_worker", "stored_archives"]
-
 
 def stored_archives(
     store: Store, environment: JobEnvironment, facts: Mapping[str, WorkerFacts], work_dir: str

@@ -18,7 +18,8 @@ from mapreduce.extensions.backends.cluster_needs import SCALE_UP_LIMIT_S
 from mapreduce.extensions.backends.driver_messages import HEARTBEAT, WorkerFacts
 from mapreduce.extensions.backends.store import Store, open_store, unique_name
 from mapreduce.extensions.backends.worker_state import fingerprint
-from mapreduce.packing.user_code.code import Code, is_installed
+from mapreduce.packing.user_code.code import Code
+from mapreduce.packing.user_code.whose_code import is_installed
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.names import is_shared_url, shown
 from mapreduce.records.inputs.split_planning import InputSource

@@ -26,8 +26,6 @@ from mapreduce.extensions.calls.pickle_pieces import BULK_BYTES, LARGE_BYTES
 from mapreduce.extensions.calls.pickling import is_named
 from mapreduce.packing.user_code.state.definitions import closed_values
 
-__all__ = ["BulkFinder", "BulkObjects", "packages_defining"]
-
 MAX_MEMBERS = 64  # of a holder
 MAX_DEPTH = 8
 MAX_OPENED = 16  # holders on one level of one value

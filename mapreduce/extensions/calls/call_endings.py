@@ -26,8 +26,6 @@ from mapreduce.system import terminal
 from mapreduce.system.masks import Mask
 from mapreduce.system.plain_text import plain_lines
 
-__all__ = ["broken_pool", "error_of", "give_up", "in_words_of_calls", "pass_on", "settle", "show_output"]
-
 _OF_JOB = r"^(job '\d+'|step 'calls'(, task map-\d+)?|the job(?=:| cannot))"
 _IN_INPUT = re.compile(r" at items/\d+[^:]*(?=:)")
 

@@ -72,24 +72,6 @@ from mapreduce.tasks.temporary.listing import temporary_files
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.lasting_state_marks import StateWatch
 
-__all__ = [
-    "AS_NEW",
-    "ATTEMPTS_ELSEWHERE",
-    "BROKEN",
-    "DOUBTFUL",
-    "HOLDS_FILES",
-    "MACHINE_ERROR",
-    "MISDIRECTED",
-    "NOT_LOADED",
-    "OUT_OF_MEMORY",
-    "RETURNED",
-    "STATE_KEPT",
-    "Batch",
-    "Outcome",
-    "Pieces",
-    "Runner",
-    "read_status",
-]
 
 Pieces = tuple[bytes | str, ...] | str
 """A call's pickles, cut into bytes and the digests of side files; with `keep`, a side file with those."""

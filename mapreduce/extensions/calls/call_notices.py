@@ -10,8 +10,6 @@ from collections.abc import Callable
 
 from mapreduce.system.warning_lines import DelayLine
 
-__all__ = ["WORKERS_STAY", "is_hidden_progress", "mention_idle_slots"]
-
 WORKERS_STAY = "warning: these calls run as jobs, which do not replace a worker after a number of calls"
 
 _mentioned: list[int] = []  # the limit; a loop may make a pool in each round, each with another number

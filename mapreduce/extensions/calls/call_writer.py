@@ -36,8 +36,6 @@ from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
 from mapreduce.extensions.calls.pickle_pieces import BULK_BYTES, LARGE_BYTES, PieceWriter
 from mapreduce.extensions.calls.pickling import CallPickler, Table, run_chunk
 
-__all__ = ["Beginnings", "CallWriter", "Pickled"]
-
 MAX_ATOM_LENGTH = 256
 MAX_TRIES = 3  # each leaves out one more object that cannot be moved
 

@@ -23,8 +23,6 @@ from mapreduce.packing.specs.options import checked
 from mapreduce.planned import Keep
 from mapreduce.tasks.starting.interpreter import discard_early
 
-__all__ = ["open_calls"]
-
 HERE = Policy()
 ON_RING = Policy(
     batches_per_slot=2,

@@ -19,8 +19,6 @@ from tempfile import TemporaryFile
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.child.task_files import stay_one
 
-__all__ = ["CollectedOutput"]
-
 CHUNK_BYTES = 1 << 20
 
 

@@ -9,8 +9,6 @@ from concurrent.futures.process import BrokenProcessPool
 
 from mapreduce import errors
 
-__all__ = ["TaskFailed"]
-
 
 class TaskFailed(errors.TaskFailed, BrokenProcessPool):
     """The error of a crashed call. The pool stays usable.

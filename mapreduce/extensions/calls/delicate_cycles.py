@@ -20,8 +20,6 @@ from typing import cast
 from mapreduce.extensions.calls.bulk import packages_defining
 from mapreduce.extensions.calls.pickling import Reductions
 
-__all__ = ["has_delicate_cycle"]
-
 _CONTAINERS = frozenset({tuple, list, dict, set, frozenset})
 _READING = ("__reduce__", "__reduce_ex__", "__setstate__", "__hash__", "__new__", "__setitem__")
 _ONLY_STORING = frozenset({"numpy", "pandas", "pyarrow", *sys.stdlib_module_names})

@@ -17,8 +17,6 @@ from math import inf
 
 from mapreduce.frames import current_frames
 
-__all__ = ["Deliveries"]
-
 STALL_S = 0.1
 STUCK_S = 30.0
 IDLE_S = 1.0

@@ -31,7 +31,6 @@ from mapreduce.tasks.starting.interpreter import start_for_calls
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.intake import Calls
 
-__all__ = ["Executor", "register_joblib"]
 
 P = ParamSpec("P")
 T = TypeVar("T")

@@ -36,8 +36,6 @@ from dataclasses import dataclass, field
 from mapreduce.extensions.calls.script_waits import interrupt_main_thread, wait_of_main_thread
 from mapreduce.extensions.calls.unread import UnreadFailures
 
-__all__ = ["FailureWatch"]
-
 LOOK_S = 0.5
 STANDSTILL_S = 10.0  # another thread or process of the script may still end it
 

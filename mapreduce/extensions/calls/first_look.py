@@ -20,12 +20,10 @@ from mapreduce.system.path_texts import lacks_folder
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks, surroundings
-from mapreduce.tasks.noticing.differences import host_name
 from mapreduce.tasks.noticing.given_paths import paths_of_program, refuse_unreached
 from mapreduce.tasks.noticing.named_needs import variables_named
 from mapreduce.tasks.noticing.notices import PROGRAM, Notice
-
-__all__ = ["Seen", "look_around"]
+from mapreduce.tasks.noticing.this_machine import host_name
 
 Missing = tuple[bytes, bool, bool]
 """A path in the client's form; whether its folder is missing too; whether it is shared, but is elsewhere.

@@ -17,6 +17,7 @@ from typing import Any, NamedTuple
 
 from mapreduce.errors import ShareFailed
 from mapreduce.extensions.calls.call_endings import in_words_of_calls
+from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.direct.decisions import Policy
 from mapreduce.extensions.calls.direct.departure import DepartingDispatcher
 from mapreduce.extensions.calls.direct.dispatcher import Submission
@@ -25,7 +26,7 @@ from mapreduce.extensions.calls.direct.sites import Sites
 from mapreduce.extensions.calls.direct.waiting import Call
 from mapreduce.extensions.calls.failure_watch import FailureWatch
 from mapreduce.extensions.calls.large_values import LargeValues
-from mapreduce.extensions.calls.programs import Packer, Pickled, Program, Series
+from mapreduce.extensions.calls.programs import Packer, Program, Series
 from mapreduce.extensions.calls.script_waits import prepare_interrupts
 from mapreduce.extensions.calls.short_arguments import short_arguments
 from mapreduce.extensions.calls.unread import CallFuture, Receiver, UnreadFailures
@@ -33,8 +34,6 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.system import difference_rule
 from mapreduce.system.awake_waits import wait_awake
 from mapreduce.system.warning_lines import warning_on_success
-
-__all__ = ["Calls", "identify"]
 
 BURST_S = 0.003
 SMALL_CALL_BYTES = 1024

@@ -28,6 +28,7 @@ from mapreduce.engines.local.results import blocks_of
 from mapreduce.errors import BadValue, TaskFailed
 from mapreduce.extensions.calls.call_mapper import ATTEMPTS_ELSEWHERE, Batch, Outcome, read_status
 from mapreduce.extensions.calls.call_notices import is_hidden_progress
+from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.direct.sites import (
     Aborted,
     Cut,
@@ -43,7 +44,7 @@ from mapreduce.extensions.calls.direct.sites import (
     WorkersEnded,
 )
 from mapreduce.extensions.calls.large_values import LargeValues
-from mapreduce.extensions.calls.programs import Pickled, Program
+from mapreduce.extensions.calls.programs import Program
 from mapreduce.interfaces.datasets.chains import pairs_of_block
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import Items, OwnInputs
@@ -57,7 +58,6 @@ from mapreduce.tasks.parent import child_output
 if TYPE_CHECKING:
     from mapreduce.tasks.parent.child_pool import ChildPool
 
-__all__ = ["JobSites"]
 
 SITE = 0
 PAUSE_S = 0.005  # between two jobs on a cluster, for each one that runs, so that a burst shares jobs

@@ -35,8 +35,6 @@ from mapreduce.interfaces.sessions.session import Session, current_session
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.system.reserves import Reserve, is_process_ending
 
-__all__ = ["RingreduceBackend"]
-
 _PASSED_ON = ("initializer", "initargs", "keep")
 WORKERS_IDLE_S = 300.0  # as with loky
 

@@ -19,7 +19,6 @@ from mapreduce.plan import OWN_SIDE_FILE
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.large_values import LargeValues
 
-__all__ = ["ProgramStream"]
 
 MAX_INLINE_BYTES = 4 << 20  # of code and small objects; up to here, all their words stay visible
 

@@ -17,12 +17,9 @@ from weakref import WeakValueDictionary
 
 from xxhash import xxh3_128_hexdigest
 
-from mapreduce.extensions.calls.pickle_pieces import LARGE_BYTES
 from mapreduce.plan import OWN_SIDE_FILE
 from mapreduce.system.changes.locks import own_folders
 from mapreduce.system.work_directory import WorkDirectory
-
-__all__ = ["LARGE_BYTES", "LargeValue", "LargeValues"]
 
 RECENT = 16
 

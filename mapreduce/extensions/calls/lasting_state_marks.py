@@ -40,8 +40,6 @@ from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks
 from mapreduce.tasks.noticing.started_programs import handlers_for
 
-__all__ = ["StateWatch", "watching_initializer"]
-
 MAX_VALUES = 1_000
 MAX_ARRAY_BYTES = 1 << 16
 

@@ -18,8 +18,6 @@ from itertools import chain
 from types import WrapperDescriptorType
 from typing import Any
 
-__all__ = ["PartlyRead", "read_ahead", "read_starred"]
-
 _IMMUTABLE = frozenset({type(None), bool, int, float, complex, str, bytes})
 
 

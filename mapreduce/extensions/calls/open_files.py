@@ -34,15 +34,6 @@ from mapreduce.packing.user_code.code import carried_module
 from mapreduce.packing.user_code.whose_code import is_users_module
 from mapreduce.system.optional_files import names_in
 
-__all__ = [
-    "close_open_files",
-    "flush_text_files",
-    "is_plain_text",
-    "may_write_files",
-    "pin_inner_files",
-    "written_descriptors",
-]
-
 OWN_FILES = 1  # for the stack of a crash
 
 _pinned: list[object] = []

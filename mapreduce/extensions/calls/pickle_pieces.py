@@ -25,7 +25,6 @@ from mapreduce.packing.user_code.pickles import unpickler_class
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
 
-__all__ = ["BULK_BYTES", "LARGE_BYTES", "Piece", "PieceWriter", "filled_in", "is_array", "unpickler_of"]
 
 Piece = bytes | str
 """Bytes of a pickle, or the digest of a file that holds them."""

@@ -19,8 +19,6 @@ from mapreduce.packing.user_code.state.definitions import closed_values, module_
 from mapreduce.packing.user_code.state.generators import shared_reduction
 from mapreduce.packing.user_code.state.shared_memory import object_reduction, read_only_reduction
 
-__all__ = ["CallPickler", "Reductions", "Table", "is_named", "run_chunk"]
-
 _IN_EVERY_WORKER = (call_mapper.__name__, f"{__package__}.first_look", f"{__package__}.objects.handles")
 _NAMES = ("__name__", "__qualname__", "__module__", "__doc__")
 _ATTRIBUTES = (*_NAMES, "__defaults__", "__kwdefaults__", "__dict__")

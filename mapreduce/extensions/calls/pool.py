@@ -41,8 +41,6 @@ from mapreduce.extensions.calls.unread import CallFuture
 from mapreduce.system.awake_waits import wait_awake
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Pool"]
-
 T = TypeVar("T")
 Arguments = tuple[Any, ...]
 ErrorCallback = Callable[[BaseException], object]

@@ -16,8 +16,6 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 from mapreduce.extensions.calls.unread import CallFuture
 from mapreduce.system.awake_waits import wait_awake
 
-__all__ = ["AsyncResult", "Ending", "IMapIterator", "ItemReceiver", "MapCollector", "ending_of"]
-
 T = TypeVar("T")
 
 GATHER_S = 0.1

@@ -47,8 +47,6 @@ from mapreduce.packing.user_code.state.script_code import running_frames
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 from mapreduce.system.machine import current_directory
 
-__all__ = ["ProgramSnapshot"]
-
 MAX_POSITIONS = 256
 MAX_DEPTH = 2
 MAX_FIELDS = 64

@@ -61,8 +61,6 @@ from mapreduce.reports.report.waits import Wait
 from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.sharing.lazy_share import LazyShare
 
-__all__ = ["Packer", "Pickled", "Program", "Series"]
-
 MAX_DEFINITIONS = 256
 PACKING_SHARE = 0.05
 COMPARING_S = 0.5

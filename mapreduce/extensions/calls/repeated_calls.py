@@ -13,8 +13,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-__all__ = ["Shown", "run_after_shown", "run_chunk"]
-
 
 class Shown(NamedTuple):
     """The length and checksum of the standard output that the script has shown of an unfinished call."""

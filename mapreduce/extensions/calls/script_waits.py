@@ -18,8 +18,6 @@ from typing import Any, NamedTuple
 from mapreduce.extensions.calls.objects.object_kinds import PACKAGES, Kind, kind_of
 from mapreduce.frames import caller_of, current_frames, locals_of
 
-__all__ = ["BlockingCall", "interrupt_main_thread", "prepare_interrupts", "wait_of_main_thread"]
-
 SIGNAL = signal.SIGRTMIN + 7 if hasattr(signal, "SIGRTMIN") else signal.Signals["SIGINFO"]
 _OURS = ("mapreduce.extensions", "mapreduce.interfaces", "mapreduce.system.awake_waits")
 _LIBRARIES = tuple(f"{name}." for name in (*PACKAGES, "threading", "queue", "concurrent.futures", *_OURS))

@@ -14,8 +14,6 @@ from itertools import chain, islice, repeat
 
 from mapreduce.system.masks import Mask
 
-__all__ = ["ShortArguments", "describe_arguments", "short_arguments"]
-
 MAX_ARGUMENTS = 6
 MAX_CHARACTERS = 80
 MAX_BITS = 64

@@ -32,8 +32,6 @@ from mapreduce.extensions.calls.open_files import close_open_files, flush_text_f
 from mapreduce.packing.user_code.state.definitions import is_own
 from mapreduce.tasks.child.exit_work import do_exit_work, has_exit_work
 
-__all__ = ["TaskExit"]
-
 AGAIN_S = 0.1  # `atexit` goes on with the next handler after an exception
 MAX_TIMEOUT_S = 1e8  # macOS refuses a longer alarm
 

@@ -11,8 +11,6 @@ from contextlib import ExitStack
 from contextvars import copy_context
 from typing import TypeVar
 
-__all__ = ["ThreadSettings"]
-
 T = TypeVar("T")
 
 

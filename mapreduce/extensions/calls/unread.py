@@ -44,8 +44,6 @@ from mapreduce.system.awake_waits import wait_awake
 from mapreduce.system.exit_code import set_exit_code
 from mapreduce.system.line_starts import say
 
-__all__ = ["CallFuture", "Receiver", "UnreadFailures"]
-
 _Kind = tuple[str, type[BaseException]]
 
 _unanswered: set[UnreadFailures] = set()

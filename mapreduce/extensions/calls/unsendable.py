@@ -12,8 +12,6 @@ from mapreduce.extensions.calls.pickling import CallPickler, Table
 from mapreduce.packing.user_code.state.job_pickles import UnpicklableVariable
 from mapreduce.packing.user_code.state.reach import Named, reach
 
-__all__ = ["note_on_unsendable", "why_unsendable"]
-
 _REMEDY = (
     "create open files and connections inside the function, or in the initializer; "
     "to share a lock, queue or value, take it from multiprocessing or its Manager()"

@@ -38,8 +38,6 @@ from mapreduce.packing.user_code.state.capture import Capture
 from mapreduce.packing.user_code.state.definitions import closed_values, module_of
 from mapreduce.packing.user_code.state.reach import Reach, reach
 
-__all__ = ["VariableVersions"]
-
 _CLOUDPICKLE = "cloudpickle.cloudpickle"
 
 

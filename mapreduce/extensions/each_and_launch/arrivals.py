@@ -27,8 +27,6 @@ from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.named_files import checked_file
 from mapreduce.records.outputs.part_writing import writing
 
-__all__ = ["Arrivals", "TooManyFailures"]
-
 
 class TooManyFailures(BaseException):
     """Cancels the job, as Ctrl-C does."""

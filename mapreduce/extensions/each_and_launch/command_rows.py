@@ -35,8 +35,6 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.named_files import checked_file
 from mapreduce.system.whole_files import entries_below
 
-__all__ = ["file_rows", "is_below", "new_file_rows", "path_for", "printed_rows", "stamps_below"]
-
 PIECE_BYTES = 1 << 20
 _GUARD = 'while read -r line; do group=$line; done; test -z "$group" || kill -s KILL -- "-$group"'
 

@@ -30,8 +30,6 @@ from mapreduce.system.plain_text import counted
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
 
-__all__ = ["FileDestination", "without_leftovers"]
-
 
 def without_leftovers(
     inputs: Sequence[str], output: str, remarks: Remarks, *, hidden: Hidden

@@ -45,8 +45,6 @@ from mapreduce.system.whole_files import entries_below
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing.decoys import mark_unread, read_decoy, with_guard
 
-__all__ = ["FileCommand", "FilePlaces", "locale_of"]
-
 # In `missing {} | gzip`, the exit code is that of gzip. Bash 4 and later call this for a missing program.
 _HANDLER = {"BASH_FUNC_command_not_found_handle%%": '() { printf %s "$1" >"$EACH_MISSING"; return 127; }'}
 _MISSING = "missing"  # the file that it writes

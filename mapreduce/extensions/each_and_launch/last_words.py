@@ -10,8 +10,6 @@ from mapreduce.reports.traces.head import MAX_TRACEBACK_CHARS
 from mapreduce.system.excerpts import last_drawn
 from mapreduce.system.masks import Mask
 
-__all__ = ["LastWords"]
-
 # Far more than is stored, since the mask would miss a secret that is cut.
 KEPT_BYTES = 8 * MAX_TRACEBACK_CHARS
 _TRACEBACK = re.compile(

@@ -83,8 +83,6 @@ from mapreduce.system.sharing.paths import VARIABLE as SHARE_VARIABLE
 from mapreduce.tasks.temporary import script_start
 from mapreduce.tasks.temporary.listing import temporary_files
 
-__all__ = ["FileSaver", "Script", "count_as_failed"]
-
 _FROM_OUTSIDE = (signal.SIGHUP, signal.SIGKILL, signal.SIGTERM)
 # Other crashes and missing modules are seldom due to the machine, and the script may have run for days.
 _CRASHES = (signal.SIGILL,)

@@ -31,8 +31,6 @@ from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.sharing.patterns import names_key_file
 
-__all__ = ["Mentions", "mentions_of", "module_folders", "paths_in", "version_of"]
-
 MAX_SCRIPT_BYTES = 1 << 20
 _SCRIPTS = ".sh", ".bash", ".py", ".pl", ".rb", ".R", ".js", ".awk"
 _OUTPUT_REDIRECTION = re.compile(r">[>|]?\s*[^\s;|&<>()]+")

@@ -22,8 +22,6 @@ from mapreduce.system.drafts import draft_in
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import link_or_move
 
-__all__ = ["NewFiles", "NotStored"]
-
 # The destination takes no such file, which concerns only its command. A full disk ends the run.
 _REFUSALS = (errno.EEXIST, errno.ENOTDIR, errno.EACCES, errno.EPERM, errno.EROFS, errno.ENAMETOOLONG)
 

@@ -22,8 +22,6 @@ from mapreduce.extensions.each_and_launch.command_rows import is_below
 from mapreduce.plan import OWN_SIDE_FILE
 from mapreduce.records.inputs.split_planning import InputSource
 
-__all__ = ["SIDE_FILE", "Originals", "originals_of_task", "stamps_of", "target_folders"]
-
 SIDE_FILE = OWN_SIDE_FILE + "originals"
 _FOLDER_BEFORE_PLACEHOLDER = re.compile(r"(?<![\w./}$~-])([\w./-]+)/[\w.\"'-]*\{/?\.?\}")
 

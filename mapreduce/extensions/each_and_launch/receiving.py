@@ -23,8 +23,6 @@ from mapreduce.system.own_secrets import hidden, own_mask
 from mapreduce.system.plain_text import plain
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Receiver"]
-
 MAX_WARNINGS = 10
 
 

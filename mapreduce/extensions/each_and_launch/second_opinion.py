@@ -20,8 +20,6 @@ from mapreduce.extensions.streaming.piped_process import CommandFailed
 from mapreduce.tasks.attempts.machine_errors import machine_error_in
 from mapreduce.tasks.noticing.surroundings import is_elsewhere
 
-__all__ = ["ATTEMPTS", "TAIL_BYTES", "suspicion", "try_elsewhere"]
-
 ATTEMPTS = 3
 TAIL_BYTES = 500  # of standard error: the program has outlived what it complained of earlier
 

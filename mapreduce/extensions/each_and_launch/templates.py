@@ -27,8 +27,6 @@ from shlex import quote
 
 from mapreduce.errors import BadValue, UsageError
 
-__all__ = ["completed", "own_path", "script_of", "shown_command", "variables_for"]
-
 _VARIABLES = {
     "{}": "EACH_PATH",
     "{.}": "EACH_PATH_STEM",

@@ -23,8 +23,6 @@ from mapreduce.packing.user_code.code import MAIN, module_name
 from mapreduce.packing.user_code.made_modules import spec_without_file
 from mapreduce.records.inputs.local_files import absolute
 
-__all__ = ["JobClass", "Script", "ScriptLoaded", "plain_data"]
-
 _ATOMS = (bool, bytes, float, int, str, type(None))
 _COLLECTIONS = (dict, frozenset, list, set, tuple)
 # A longer collection was probably read from a file at the top of the script, and is read again.

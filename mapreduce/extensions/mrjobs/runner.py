@@ -36,8 +36,6 @@ from mapreduce.job import identity
 from mapreduce.planned import PlannedStep
 from mapreduce.system.work_directory import WorkDirectory
 
-__all__ = ["MRJobRunner"]
-
 log = logging.getLogger("mrjob.runner")
 
 # With these Hadoop sorts or partitions differently.  mrjob's local runners ignore them, and so does this one.

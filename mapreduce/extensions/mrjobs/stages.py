@@ -16,8 +16,6 @@ from typing import Any
 from mapreduce.extensions.mrjobs.protocol import RawValueProtocol
 from mapreduce.extensions.mrjobs.wire import Pair, Wire, wire_between
 
-__all__ = ["call", "stages_of", "wire_after", "wire_before"]
-
 Stage = tuple[int, str]  # a step's number, and "mapper" or "reducer"
 
 

@@ -15,8 +15,6 @@ from collections.abc import Iterable, Iterator
 from tempfile import SpooledTemporaryFile
 from typing import Any, BinaryIO
 
-__all__ = ["PRINTED", "Printed", "Written", "route_prints"]
-
 # The counter of tasks whose printed text went to the log.
 PRINTED = "tasks that printed to the log"
 IN_MEMORY_BYTES = 8 << 20

@@ -39,8 +39,6 @@ from mapreduce.records.shuffle.groups import Groups
 from mapreduce.records.shuffle.heavy_keys import SHORT_CHARS, HeavyKeys
 from mapreduce.records.values.memory_sizes import LARGE_BYTES, next_chunk
 
-__all__ = ["MapTask", "ReduceTask", "counters_by_step", "value_order"]
-
 # A mapper's output is combined after this many pairs, or about this many bytes of values.
 ROUND_PAIRS = 4_000_000
 ROUND_BYTES = 64 << 20

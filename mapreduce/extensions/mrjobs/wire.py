@@ -17,8 +17,6 @@ from typing import Any
 
 from mapreduce.extensions.mrjobs.protocol import StandardJSONProtocol, from_json, to_json
 
-__all__ = ["JsonWire", "LineWire", "Wire", "wire_between"]
-
 Pair = tuple[Any, Any]
 Read = Callable[[bytes], Pair]
 Write = Callable[[Any, Any], bytes]

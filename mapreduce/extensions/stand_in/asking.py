@@ -28,8 +28,6 @@ from mapreduce.system.sharing import kept_answers
 from mapreduce.system.sharing.patterns import is_usual_name
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["is_shared_now"]
-
 MAX_WIDENINGS = 5  # a worker that has got some paths may miss further ones
 MEASURING_S = 2.0
 

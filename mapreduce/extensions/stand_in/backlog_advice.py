@@ -11,8 +11,6 @@ from weakref import ref
 from mapreduce.extensions.calls.call_notices import mention_idle_slots
 from mapreduce.extensions.calls.intake import Calls
 
-__all__ = ["explain_backlog"]
-
 
 def explain_backlog(
     held: ref[Calls], tell: Callable[[str], None], asked: int, limit: int, slots: int

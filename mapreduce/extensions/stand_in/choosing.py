@@ -43,8 +43,6 @@ from mapreduce.system.machine import current_directory, usable_cores
 from mapreduce.system.next_command import Options
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["check_first_call", "check_ring", "limit_workers", "open_on_ring", "or_here", "with_sharing"]
-
 Opened = TypeVar("Opened", Pool, Executor)
 Result = TypeVar("Result")
 

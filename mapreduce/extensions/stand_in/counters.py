@@ -13,8 +13,6 @@ from typing import Any
 from mapreduce.extensions.calls.objects.object_kinds import Kind
 from mapreduce.extensions.calls.objects.registry import Registry
 
-__all__ = ["Counters"]
-
 
 class Counters:
     """Each `Value` of one pool, also a Manager's, with its content before any worker has begun."""

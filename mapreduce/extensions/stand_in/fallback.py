@@ -30,8 +30,6 @@ from mapreduce.system.difference_rule import Difference
 from mapreduce.system.plain_text import counted
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["open_fallback"]
-
 MAX_CHECKED = 256  # functions; beyond that, they are checked again
 
 _repeating_pools = count()

@@ -63,8 +63,6 @@ from typing import Protocol
 
 from mapreduce.extensions.calls.direct.standing import Standing
 
-__all__ = ["PoolFacts", "obstacle"]
-
 
 class Met(Protocol):
     """What the decision needs of a `Difference`."""

@@ -22,7 +22,6 @@ from mapreduce.system.machine import current_directory
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.departure import OnEnd
 
-__all__ = ["ExecutorWorkers", "FallbackWorkers", "PoolWorkers", "postpone_initializer"]
 
 _postponed: list[Callable[[], object]] = []  # in a worker of a `Pool`: its initializer, until that has run
 

@@ -16,8 +16,6 @@ from typing import Any
 from mapreduce.packing.user_code.state.lazy_imports import is_lazy
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 
-__all__ = ["ForkMarks"]
-
 MAX_MARKED_ITEMS = 1_000
 _WITHOUT_ITEMS = frozenset({FunctionType, ModuleType, NoneType, float, int, str, type})  # most globals
 

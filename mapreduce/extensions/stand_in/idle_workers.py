@@ -17,8 +17,6 @@ import time
 from contextlib import suppress
 from typing import Any, Protocol
 
-__all__ = ["Choice", "adapt", "free_lost_lock", "watch"]
-
 LOST_AFTER_S = 5.0
 POLL_S = 0.05
 # These are attributes of the task queue, since the pool's finalizer and threads do not get the pool.

@@ -16,8 +16,6 @@ from functools import wraps
 from types import FrameType, FunctionType
 from typing import Any
 
-__all__ = ["watch", "withheld"]
-
 _HOOKS = "mapreduce.tasks.noticing.hooks"  # it may stand between the program and `os.environ`
 
 _setters: dict[str, str] = {}  # {a variable: the module that has set it last}

@@ -21,15 +21,6 @@ from mapreduce.packing.user_code.state.script_code import script_scopes
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_users_module, names_of
 from mapreduce.system.machine_variables import Exempt, is_exempt
 
-__all__ = [
-    "SetByCalls",
-    "changed_since_fork",
-    "named_by_script",
-    "new_variables",
-    "set_within_package",
-    "variables_to_send",
-]
-
 _OF_THE_MACHINE = ("HOME", "PATH", "LD_LIBRARY_PATH", "PYTHONPATH", "TMPDIR", "CUDA_VISIBLE_DEVICES")
 
 

@@ -28,7 +28,6 @@ from mapreduce.system.sharing.readonly_paths import both_paths, configured_reado
 if TYPE_CHECKING:
     from mapreduce.interfaces.sessions.session import Session
 
-__all__ = ["Installation", "current_installation", "install", "install_for_script"]
 
 # {a library's module: the module of this folder whose `adapt` changes it}
 _ADAPTERS = {

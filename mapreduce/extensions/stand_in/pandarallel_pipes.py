@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-__all__ = ["adapt"]
-
 
 def adapt(core: Any) -> None:
     """Have it send the data with the calls, as it does on a system without /dev/shm."""

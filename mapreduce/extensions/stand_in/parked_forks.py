@@ -16,8 +16,6 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-__all__ = ["ParkedForks"]
-
 _write_ends: set[int] = set()  # no fork may keep one, or the waiting ones would miss the script's end
 
 

@@ -28,8 +28,6 @@ from mapreduce.system.like_built_in import LikeBuiltIn
 from mapreduce.system.machine import current_directory
 from mapreduce.system.sharing.paths import is_below
 
-__all__ = ["Folder", "noted", "watch"]
-
 MAX_FOLDERS = 200  # that one module has listed, and again that it has made; further ones are not noted
 _FOR_THEMSELVES = frozenset({"importlib", "multiprocessing", "pkgutil", "py_compile", "tempfile", "zoneinfo"})
 
@@ -68,7 +66,7 @@ def watch() -> None:
 def noted(functions: Iterable[object]) -> list[Folder]:
     """Return the program's folders that exist and could be shared. `functions` are those of a pool."""
     from mapreduce.system.sharing.share_advice import is_temporary
-    from mapreduce.tasks.noticing.differences import is_users_data
+    from mapreduce.tasks.noticing.this_machine import is_users_data
 
     tools = _packages_of(functions) if _is_command() else set()
     folders: dict[str, Folder] = {}

@@ -32,8 +32,6 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.executor import Executor
     from mapreduce.extensions.stand_in.fallback_workers import ExecutorWorkers
 
-__all__ = ["adapt"]
-
 
 def adapt(module: Any) -> None:
     """Wrap the methods of `module.ProcessPoolExecutor`."""

@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.departure import OnEnd
     from mapreduce.extensions.calls.joblib_backend import RingreduceBackend
 
-__all__ = ["adapt"]
 
 _FORWARDED = ("start_call", "compute_batch_size", "batch_completed", "retrieve_result_callback")
 

@@ -43,7 +43,6 @@ from mapreduce.system.machine import current_directory
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.pool import Pool
 
-__all__ = ["adapt"]
 
 FIRST_CALL_S = 2.0
 POLL_S = 0.02

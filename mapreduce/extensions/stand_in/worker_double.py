@@ -14,8 +14,6 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-__all__ = ["WorkerDouble"]
-
 
 class WorkerDouble(subprocess.Popen[bytes]):
     """The idle process. It lives until `dismiss`, or until this process ends.

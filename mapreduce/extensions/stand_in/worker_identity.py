@@ -13,8 +13,6 @@ from mapreduce.packing.user_code.revised.revisions import own_hash_seed
 from mapreduce.packing.user_code.state.bytecode import uses_of
 from mapreduce.packing.user_code.state.reach import Reach
 
-__all__ = ["count_workers_if_told_apart", "needs_unknown_hashes"]
-
 
 def count_workers_if_told_apart(calls: Calls, asked: int, found: Reach) -> None:
     """Make `asked` the total of processes if the code asks which it is, or the initializer counts them."""

@@ -15,8 +15,6 @@ from mapreduce.system.plain_text import some_of
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import hooks, surroundings
 
-__all__ = ["initialize"]
-
 _STARTS = ("wrapped os.system", "wrapped os.posix_spawn", "wrapped subprocess._fork_exec")
 
 _withheld: set[str] = set()

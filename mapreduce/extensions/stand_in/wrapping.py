@@ -22,19 +22,6 @@ if TYPE_CHECKING:
     from mapreduce.extensions.stand_in.fork_marks import ForkMarks
     from mapreduce.system.difference_rule import Difference
 
-__all__ = [
-    "STAND_IN",
-    "FirstCall",
-    "PoolRequest",
-    "RunsHere",
-    "can_stand_in",
-    "is_too_late",
-    "may_fall_back",
-    "rare_collections",
-    "sample_of",
-    "say_runs_here",
-    "wrap_method",
-]
 
 STAND_IN = "_ringreduce_stand_in"  # the attribute of a standard pool that holds ours
 SAMPLED_ITEMS = 100

@@ -15,8 +15,6 @@ import struct
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
 
-__all__ = ["FORMS", "Form", "RawBytes", "TypedBytes", "pairs_in"]
-
 _NUMBERS: Final = {1: ">b", 2: ">?", 3: ">i", 4: ">q", 5: ">f", 6: ">d"}
 _BYTES = 0
 _LONG = 4

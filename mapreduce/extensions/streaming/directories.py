@@ -19,8 +19,6 @@ from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.records.inputs.streams import first_bytes
 
-__all__ = ["OUTPUT", "TEMPORARY", "task_directory", "unpack"]
-
 # The TMPDIR inside each task's directory.
 TEMPORARY = ".tmp"
 # What programs find in `mapreduce.task.output.dir`.

@@ -16,8 +16,6 @@ from mapreduce.extensions.streaming.line_blocks import SplitInfo
 from mapreduce.extensions.streaming.tasks import TaskSetup
 from mapreduce.records.values.keys import Pair
 
-__all__ = ["FramedMapTask", "FramedReduceTask"]
-
 
 @dataclass(frozen=True)
 class _Framed:

@@ -19,8 +19,6 @@ from mapreduce.records.inputs.local_files import local_files
 from mapreduce.records.inputs.names import is_url, is_web, links_of, shown
 from mapreduce.records.inputs.remarks import Hidden, Remarks, is_bookkeeping, is_hidden
 
-__all__ = ["inputs_of"]
-
 _SPECIAL = re.compile(r"\\(.)|\[\^?(\]?(?:\\.|[^]\\])*)\]", re.DOTALL)
 _ESCAPED_BRACES = {"\\{": "\0(", "\\}": "\0)", "\\,": "\0;"}  # no path has a zero byte
 

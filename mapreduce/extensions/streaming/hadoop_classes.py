@@ -10,8 +10,6 @@ from itertools import groupby
 
 from mapreduce.errors import JobDefinitionError, UsageError
 
-__all__ = ["FieldSelection", "aggregate", "identity"]
-
 
 def identity(lines: Iterable[bytes]) -> Iterable[bytes]:
     """Return the lines unchanged."""

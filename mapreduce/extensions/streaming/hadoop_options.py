@@ -12,8 +12,6 @@ from mapreduce.errors import UsageError
 from mapreduce.extensions.streaming.properties import new_name
 from mapreduce.system.spelling import closest
 
-__all__ = ["CommandLine", "parse"]
-
 
 @dataclass(kw_only=True)
 class CommandLine:

@@ -26,8 +26,6 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 
-__all__ = ["resolve_interpreter"]
-
 _PYTHON = re.compile(r"python[0-9.]*")
 _PYTHON_2 = ("python2", "python2.7")
 _COMPILE = "import sys; compile(sys.stdin.read(), 'script', 'exec')"

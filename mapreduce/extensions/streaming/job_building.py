@@ -42,8 +42,6 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES
 from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.remarks import Hidden
 
-__all__ = ["StreamingPlan", "plan_job"]
-
 COMPARATOR = "KeyFieldBasedComparator"
 PARTITIONER = "KeyFieldBasedPartitioner"
 _STREAMS = ("map.input", "map.output", "reduce.input", "reduce.output")

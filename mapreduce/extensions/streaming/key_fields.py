@@ -16,8 +16,6 @@ from dataclasses import dataclass, replace
 from mapreduce.errors import UsageError
 from mapreduce.extensions.streaming.sort_keys import escaped
 
-__all__ = ["KeyPart", "SortKey", "hash_of", "parse_key_parts", "partition_of"]
-
 _PART = re.compile(r"(\d+)(?:\.(\d+))?([nr]*)(?:,(\d+)(?:\.(\d+))?([nr]*))?")
 _NUMBER = re.compile(rb"(-?)0*([0-9]*)(?:\.([0-9]*))?")
 _INVERTED = bytes(255 - byte for byte in range(256))

@@ -13,8 +13,6 @@ from mapreduce.extensions.streaming.sort_keys import KeyValue
 from mapreduce.records.shuffle.heavy_keys import LEAST_SHARE, REPORTED_KEYS, HeavyKeys
 from mapreduce.records.values.columns import short_repr
 
-__all__ = ["sampled"]
-
 FIRST_SAMPLE = 1_024  # lines of the first block; the nth block gives an nth of that
 LEAST_SAMPLE = 4
 MAX_KEYS = 4_096

@@ -31,8 +31,6 @@ from mapreduce.records.readers.batches import Batch, FromStart, ListBatch
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, line_chunks
 from mapreduce.records.values.memory_sizes import next_chunk
 
-__all__ = ["BetweenMarks", "BetweenPatterns", "KeyedLines", "Lines", "SplitInfo", "WholeFiles"]
-
 BYTE_ORDER_MARK = b"\xef\xbb\xbf"
 SEARCH_BYTES = 1 << 20
 BLOCK_LINES = 4096

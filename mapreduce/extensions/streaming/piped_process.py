@@ -21,8 +21,6 @@ from typing import Any
 
 from mapreduce.context import MAX_COUNTER_CHARS, task
 
-__all__ = ["CommandFailed", "Reporter", "failure_of", "output_of", "started", "whole_lines", "with_newlines"]
-
 PIPE_BYTES = 1 << 20
 BLOCK_BYTES = 256 << 10
 _SET_PIPE_SIZE = getattr(fcntl, "F_SETPIPE_SZ", None)

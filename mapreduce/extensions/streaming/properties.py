@@ -11,8 +11,6 @@ from collections.abc import Mapping
 
 from mapreduce.errors import UsageError
 
-__all__ = ["CHANGE_RESULTS", "NEW_NAMES", "as_environment", "expanded", "names_of", "new_name"]
-
 # Each line: the name since Hadoop 2, then older ones.
 _NAMES = """
 fs.defaultFS fs.default.name

@@ -28,8 +28,6 @@ from mapreduce.system.optional_files import names_in
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing.decoys import decoys_for
 
-__all__ = ["JobFiles"]
-
 # Files below these directories are expected on every machine.
 _SYSTEM = ("/bin/", "/dev/", "/etc/", "/lib", "/proc/", "/sbin/", "/sys/", "/usr/")
 _BINARY = b"\x7fELF"

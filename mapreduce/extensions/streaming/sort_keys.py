@@ -19,8 +19,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-__all__ = ["KeyOnly", "KeyValue", "decoded", "encoded", "key_of", "pinned", "pinned_partition", "unpinned"]
-
 TAB = b"\t"
 
 

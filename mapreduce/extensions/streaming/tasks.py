@@ -57,18 +57,6 @@ from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.tasks.noticing.decoys import mark_unread, read_decoy, with_guard
 
-__all__ = [
-    "WITHOUT_TAB",
-    "WITHOUT_TAB_WARNING",
-    "MapTask",
-    "Partitioner",
-    "Program",
-    "ReduceTask",
-    "Shuffle",
-    "TaskSetup",
-    "joined",
-]
-
 # A mapper's output is combined, or passed to the engine, when it takes about this much memory.
 ROUND_BYTES = 64 << 20
 LINE_OVERHEAD_BYTES = 120

@@ -7,8 +7,6 @@ from collections.abc import Callable
 
 from mapreduce.errors import UsageError
 
-__all__ = ["PIPE", "command_words", "expand_braces", "split_paths"]
-
 # The word between two commands of a pipeline.  No argument can equal it, as none contains a zero byte.
 PIPE = "\0|"
 

@@ -12,8 +12,6 @@ import click
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Command, interruptible
 
-__all__ = ["finish_output"]
-
 
 @click.command("finish-output", cls=Command)
 @click.argument("url")

@@ -20,8 +20,6 @@ from mapreduce.packing.specs.options import OPTIONS, Option, RunOptions, with_de
 if TYPE_CHECKING:
     from mapreduce.planned import PlannedJob
 
-__all__ = ["JobArgument", "check_output_options", "job_flags", "options_from", "require_inputs"]
-
 
 def parse_pairs(_ctx: click.Context, _parameter: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
     """Turn repeated K=V into a mapping; a click callback."""

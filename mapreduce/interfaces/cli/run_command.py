@@ -51,8 +51,6 @@ from mapreduce.reports.report.job_report import check_reports, show_summary
 from mapreduce.reports.report.progress import Reporter
 from mapreduce.tasks.starting.interpreter import expect_job
 
-__all__ = ["execute", "run", "run_as_script"]
-
 JobLoader = Callable[[Mapping[str, str]], tuple[PlannedJob, loading.Code, dict[str, Any]]]
 
 _COPY_BYTES = 1 << 20

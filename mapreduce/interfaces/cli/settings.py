@@ -27,8 +27,6 @@ from mapreduce.errors import UsageError
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.spelling import closest
 
-__all__ = ["ENVIRONMENT_PREFIX", "SETTINGS_FILE", "SHARED", "TABLES", "environment_variable", "from_file"]
-
 ENVIRONMENT_PREFIX = "RINGREDUCE_"
 
 # What may stand above the tables of the settings file; a command without such an option ignores it.

@@ -23,7 +23,6 @@ from mapreduce.tasks.calls.numbering import Transform
 if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls
 
-__all__ = ["CachedStage"]
 
 # Of the running attempt, by the id of their stage. With `skip:N`, a stage is applied to each record.
 _open_calls: dict[int, CachedCalls] = {}

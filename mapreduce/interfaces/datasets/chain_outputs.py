@@ -24,8 +24,6 @@ from mapreduce.records.values.keys import Pair, are_normal_pairs
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.tasks.attempts.user_results import is_pair
 
-__all__ = ["FORMS", "Gives", "fields_of_stored"]
-
 Gives = Literal[
     "as is",
     "rows",

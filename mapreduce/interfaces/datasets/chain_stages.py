@@ -41,7 +41,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.inner_calls import InnerCall
     from mapreduce.tasks.calls.numbering import Transform
 
-__all__ = ["BATCH_ROWS", "Stage", "as_csv_rows"]
 
 # Of `map_batches` without a size. Large rows make a batch smaller.
 BATCH_ROWS = 4096

@@ -46,14 +46,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached import Cached
     from mapreduce.tasks.calls.numbering import Transform
 
-__all__ = [
-    "DEALT",
-    "Chain",
-    "PicklingReducer",
-    "TableChain",
-    "pairs_of_block",
-    "without_path",
-]
 
 # It begins a value that holds a row with its place; see `slicing.dealing`.
 DEALT = b"\0dealt"

@@ -28,8 +28,6 @@ from mapreduce.packing.specs.whole_tasks import (
 )
 from mapreduce.planned import PlannedStep
 
-__all__ = ["hinders_cache", "hinders_fallback", "with_chosen_tasks", "with_declarations"]
-
 # These have one partition without the user's asking.
 _GATHERING_VERBS = ("limit", "sample")
 

@@ -36,8 +36,6 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.calls.current import current_caller
 from mapreduce.tasks.calls.function_origins import is_ours
 
-__all__ = ["Call", "Definition", "accepts", "caller"]
-
 Variable = tuple[int, str]  # the id of a cell or of a module's globals, and a name
 
 

@@ -19,8 +19,6 @@ from mapreduce.records import compiled
 from mapreduce.records.values.key_bytes import encoder_of
 from mapreduce.records.values.keys import Pair
 
-__all__ = ["keyed_rows", "rows_by_key"]
-
 
 def keyed_rows(call: Call, keyed: Keyed, rows: Iterator[Any]) -> Iterator[Pair]:
     """Return `keyed(row)` for each row. Errors name the call."""

@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls
     from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 
-__all__ = ["StageCalls", "overlapped_rows", "overlapping"]
-
 
 class StageCalls:
     """Makes the calls of a stage for a `Window`; see `OverlappingFunction`.

@@ -18,8 +18,6 @@ from mapreduce.interfaces.datasets.verb_functions import JoinSide, joined_pair
 from mapreduce.records import compiled
 from mapreduce.records.values.shown_keys import PAIR_KEY
 
-__all__ = ["looked_up_rows", "shortcut_of"]
-
 OfRow = Callable[[Any], Any]
 
 

@@ -34,8 +34,6 @@ from mapreduce.records.values.json_text import plain_of, text_of
 from mapreduce.system.plain_text import is_plain
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["FolderOfRow", "declared_types", "partition_columns"]
-
 MAX_NAME_BYTES = 255
 _SPECIAL = re.compile(r"""[\x00-\x1f"#%'*/:=?\\\x7f{\[\]^]""")
 # Equal values of these types have the same text, unlike 0.0 and -0.0.

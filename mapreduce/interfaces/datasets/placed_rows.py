@@ -19,16 +19,6 @@ from mapreduce.records.readers.rows import Row
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = [
-    "PLACE",
-    "KeyOf",
-    "place_of_group",
-    "placed",
-    "placed_table",
-    "unplaced",
-    "unplaced_group",
-    "unplaced_table",
-]
 
 PLACE = table_functions.LABELS
 _WRAPPED = "#ringreduce.wrapped"

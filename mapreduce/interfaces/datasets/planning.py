@@ -19,8 +19,6 @@ from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.interfaces.datasets.verdicts import judging_once
 from mapreduce.planned import PlannedJob
 
-__all__ = ["RULES", "Action", "NodeRule", "Plan", "Rule", "plan"]
-
 T = TypeVar("T")
 
 

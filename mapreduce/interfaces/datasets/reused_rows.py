@@ -27,10 +27,9 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.records import compiled
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.csv_marks import marked_class
-from mapreduce.records.values.keeping import ATOMS, kept_rows
+from mapreduce.records.values.keeping import kept_rows
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
-
-__all__ = ["as_given"]
 
 WATCHED_ROWS = 4
 MAX_DEPTH = 100  # what lies below it is not copied

@@ -24,17 +24,6 @@ from mapreduce.records.values.coroutines import refuse_held_coroutine
 from mapreduce.records.values.keys import Pair, normal_key
 from mapreduce.system.our_files import MAPREDUCE_FOLDER
 
-__all__ = [
-    "as_fields",
-    "count_dropped",
-    "fail_in",
-    "filtered_rows",
-    "lazy_rows",
-    "mapped_rows",
-    "refuse_if_coroutine",
-    "suits_core",
-]
-
 # The counters of the running attempt, which identify it, and the types that `count_dropped` has met.
 _searched: list[Any] = [None, None]
 

@@ -20,8 +20,6 @@ from mapreduce.records.values.columns import pack_column, unpack_column
 from mapreduce.steps.operations import Join
 from mapreduce.steps.row_lookup import RowLookup
 
-__all__ = ["MAX_BYTES", "MAX_ROWS", "SmallTable", "small_table"]
-
 # The same on every machine, since the plan must follow from the input alone.
 MAX_BYTES = 16 << 20
 # What `RowLookup` spends on a key, besides its row.

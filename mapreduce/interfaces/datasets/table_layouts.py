@@ -17,8 +17,6 @@ from mapreduce.interfaces.datasets.logical.nodes import Kept, Node, Read
 from mapreduce.records.columns.layouts import add_layout
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["check_kept_rows", "count_layout"]
-
 # These parts of a type change no value: the precision of decimals, and the sign of integers.
 _IMMATERIAL = re.compile(r"(?<=decimal)\d+\(\d+|\bu(?=int64)")
 

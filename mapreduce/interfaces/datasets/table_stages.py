@@ -17,8 +17,6 @@ from mapreduce.tasks.calls.inner_calls import inner_call
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.chain_stages import Stage
 
-__all__ = ["applied_to_tables", "watched_tables"]
-
 
 def watched_tables(stage: Stage, tables: Iterator[Any]) -> Iterator[Any]:
     """Pass tables on, and note which of the stage's expected columns they have."""

@@ -41,8 +41,6 @@ from mapreduce.tasks.division.task_functions import (
 )
 from mapreduce.tasks.division.whole_reasons import undeclared
 
-__all__ = ["Division", "Verdict", "judging_once", "verdict_of"]
-
 # A fold is associative by contract, and a function of tables expects any number of them.
 _WITHOUT_ORDER = ("fold", "map_tables")
 _PLACE_OF_TASK = frozenset({"step", "task_id"})

@@ -24,8 +24,6 @@ if TYPE_CHECKING:
             """Return on how many hosts `ringreduce up` has started it."""
 
 
-__all__ = ["HERE", "RING_NAMES", "configured_engine", "engine_named", "idle_ring_note"]
-
 RING = "ring"
 RING_NAMES = (RING, "swarm")
 HERE = "local"

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.traces.amendments import Amendment
     from mapreduce.reports.traces.trace import JobTrace
 
-__all__ = ["Watch"]
 
 # A page shows the last so many jobs, and is written at most this often while they run.
 MAX_TRACES = 200

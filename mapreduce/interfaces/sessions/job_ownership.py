@@ -28,16 +28,6 @@ from contextvars import ContextVar
 from enum import Enum, auto
 from types import FrameType
 
-__all__ = [
-    "Retention",
-    "SignalGuard",
-    "cancelled_on_termination",
-    "halt_if_terminating",
-    "is_owned",
-    "owning",
-    "result_retention",
-]
-
 SIGNALS = (signal.SIGTERM, signal.SIGHUP)
 CANCEL_LIMIT_S = 5.0  # supervisors commonly send SIGKILL after 10 s
 

@@ -43,8 +43,6 @@ from mapreduce.packing.user_code.state.seeding import is_seed_call
 from mapreduce.packing.user_code.unloading import is_reimported
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_users_module, names_of
 
-__all__ = ["leaves_state"]
-
 # Their functions that are named like a container's methods, such as `add`, leave the module as it is.
 _STATELESS = frozenset({"cupy", "jax.numpy", "numpy", "operator", "os", "pyarrow.compute", "torch"})
 

@@ -12,8 +12,6 @@ from itertools import count
 from mapreduce.packing.user_code.user_frames import begins_users, users_frames
 from mapreduce.reports.traces.session_names import SessionJob
 
-__all__ = ["JobNames"]
-
 MAX_TITLE_CHARS = 100  # a name that is cut elsewhere would lose the session's id
 
 

@@ -10,8 +10,6 @@ import re
 from mapreduce.errors import InputError
 from mapreduce.planned import PlannedJob
 
-__all__ = ["has_sampled_reader", "respell_remedies"]
-
 _FLAGS = {
     r"--encoding ([\w-]+)": r"encoding='\1'",
     r"\(--encoding\)": "(encoding=)",

@@ -58,7 +58,6 @@ if TYPE_CHECKING:
 
     FilePath = str | os.PathLike[str]
 
-__all__ = ["Session", "current_session", "session"]
 
 MAX_REPORTS = 1_000
 # Without a session, nothing says when the last job has run.

@@ -20,8 +20,6 @@ from mapreduce.system.machine_variables import is_peers_own
 from mapreduce.system.next_command import Options, advised_by, arguments_for, command_with
 from mapreduce.system.sharing.paths import SharedPaths
 
-__all__ = ["advise_option", "cause_of", "reword"]
-
 MAX_ROWS = 8  # of a step's items, in which paths are sought
 
 _UNSENT_CLASS = r"cannot be sent: .*\(\S+ lists all types\)"

@@ -17,8 +17,6 @@ from mapreduce.records import readers
 from mapreduce.records.inputs.split_planning import SMALL_FILE_TASKS, STABLE_TASKS, Reader, one_split
 from mapreduce.records.inputs.stretches import LazySplits
 
-__all__ = ["packed_for_batches"]
-
 # Files with an unknown number of rows are taken to fill a batch once they have so much for each of its rows.
 LONG_ROW_BYTES = 16 << 10
 

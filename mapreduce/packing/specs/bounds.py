@@ -10,28 +10,6 @@ from msgspec import Meta
 from mapreduce.context import MAX_COUNTER_CHARS, MAX_COUNTERS
 from mapreduce.plan import MAX_STEPS, MAX_TASKS
 
-__all__ = [
-    "FIRST_TAPE_STAGE",
-    "MAX_MEASURES_BYTES",
-    "MAX_PARTITIONS",
-    "MAX_RUNS",
-    "MAX_STEPS",
-    "MAX_TASKS",
-    "Count",
-    "Counters",
-    "Hex",
-    "Index",
-    "Int64",
-    "JobId",
-    "KnownNames",
-    "LongText",
-    "MaybeStage",
-    "Measures",
-    "OutputDigest",
-    "Path",
-    "Stage",
-]
-
 MAX_PARTITIONS = 16_384
 # A map task writes a run for each partition, and peers remember where each of theirs is, in about 12 bytes.
 MAX_RUNS = 1 << 26

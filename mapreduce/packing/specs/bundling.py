@@ -36,11 +36,11 @@ from mapreduce.packing.specs import environments
 from mapreduce.packing.specs.held_back import key_files_among, listing_of, unnamed
 from mapreduce.packing.specs.pickled_words import imports_among, words_in
 from mapreduce.packing.specs.spec import JobCode, JobEnvironment
-from mapreduce.packing.user_code.code import OUR_PACKAGES, Code, is_installed, own_modules
+from mapreduce.packing.user_code.code import Code, own_modules
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.held_sources import Source, script_content
 from mapreduce.packing.user_code.imported_names import COMPUTED, computes_imports, in_source
-from mapreduce.packing.user_code.whose_code import PROGRAM_HEADS, places_of
+from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, PROGRAM_HEADS, is_installed, places_of
 from mapreduce.system.changes.kept_contents import read_once
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
 from mapreduce.system.optional_files import bytes_in, names_in

@@ -28,8 +28,6 @@ from mapreduce.system.spelling import closest
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import JobOptions
 
-__all__ = ["check_call", "configured", "for_swarm"]
-
 
 def check_call(job: PlannedJob, inputs: Any, options: Mapping[str, Any]) -> list[str]:
     """Check the inputs and parameters that a program has passed, and return the inputs' paths.

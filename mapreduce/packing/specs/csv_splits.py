@@ -26,8 +26,6 @@ from mapreduce.records.inputs.split_planning import SPLIT_SLOP
 from mapreduce.records.readers.row_borders import cut_at_rows
 from mapreduce.records.readers.tables import Csv
 
-__all__ = ["with_cut_files"]
-
 # A smaller input gets slices, which can be reassembled before a combiner.
 COMBINED_FROM_BYTES = 8 << 20
 

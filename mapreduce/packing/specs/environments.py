@@ -19,17 +19,6 @@ from mapreduce.packing.user_code.environment import Environment, own_zone, zone_
 from mapreduce.packing.user_code.versions import PYTHON, own_platform, own_processor
 from mapreduce.packing.user_code.whose_code import places_of
 
-__all__ = [
-    "described",
-    "differences",
-    "is_installed_here",
-    "name_of",
-    "opened",
-    "packed_variables",
-    "parts_of",
-    "set_key",
-]
-
 _MAX_READ_BYTES = 1 << 20
 _OF_ENGINE = frozenset({"cloudpickle", "mapreduce", "membership", "mrjob", "p2p", "ringreduce"})
 

@@ -24,14 +24,13 @@ from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_ring, shown
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_source
+from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.records.outputs.destinations import local_directory
-from mapreduce.records.outputs.listed_files import marked_parts, outputs_around
+from mapreduce.records.outputs.listed_files import marked_parts
 from mapreduce.records.outputs.publishing import SUCCESS
 from mapreduce.records.outputs.repeats import may_read
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers.folders import folder_columns
-
-__all__ = ["check_job_reads_folders", "check_no_column_is_lost", "omits_folder_columns"]
 
 MAX_LINE_BYTES = 1 << 20
 

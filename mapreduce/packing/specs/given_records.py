@@ -37,7 +37,6 @@ from mapreduce.records.values.memory_sizes import next_chunk
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import JobOptions
 
-__all__ = ["Records", "from_memory", "stable_starts", "written_items"]
 
 # Before each group: its length in bytes, and the number of its first record.
 _HEAD = struct.Struct("<QQ")

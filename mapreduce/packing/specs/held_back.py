@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.inherited.preamble import shared_in
 from mapreduce.packing.user_code.whose_code import is_installed
 from mapreduce.system.key_files import HELD_BACK_FILE, is_key_file
 
-__all__ = ["key_files_among", "listing_of", "unnamed"]
-
 
 def key_files_among(
     paths: Mapping[str, str], sources: Mapping[str, bytes], needed: Collection[str], pickled: bytes = b""

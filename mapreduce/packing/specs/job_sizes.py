@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, KeptPart
 
-__all__ = ["SMALL_BYTES", "SMALL_TASKS", "is_small"]
-
 SMALL_BYTES = 64 << 20
 SMALL_TASKS = 64
 

@@ -5,8 +5,6 @@ from __future__ import annotations
 from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.planned import PlannedJob
 
-__all__ = ["wish_for_one_run"]
-
 
 def wish_for_one_run(job: PlannedJob, options: SubmitOptions) -> str:
     """Say how the user has asked for one run, or return ""."""

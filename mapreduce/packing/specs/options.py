@@ -33,20 +33,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Progress
     from mapreduce.reports.traces.trace import JobTrace
 
-__all__ = [
-    "LOCAL_ONLY",
-    "OPTIONS",
-    "SWARM_ONLY",
-    "JobOptions",
-    "Option",
-    "RunOptions",
-    "SubmitOptions",
-    "check_combination",
-    "checked",
-    "output_style",
-    "with_defaults",
-    "without_effect",
-]
 
 UNDERSCORES = ("read", "skip")
 FilePath: TypeAlias = "str | os.PathLike[str] | None"

@@ -22,8 +22,6 @@ from mapreduce.packing.specs.environments import is_installed_here, name_of, set
 from mapreduce.packing.specs.spec import JobEnvironment
 from mapreduce.packing.user_code.versions import PYTHON, own_platform, own_processor
 
-__all__ = ["ANY", "Archive", "Choice", "choose"]
-
 ANY = "any"
 
 

@@ -22,8 +22,6 @@ from itertools import repeat
 from mapreduce.packing.user_code.imported_names import in_pickle
 from mapreduce.system.optional_files import bytes_in
 
-__all__ = ["imports_among", "words_in"]
-
 _ONLY_WORDS = re.sub(rb"\W", b" ", bytes(range(256)))
 
 

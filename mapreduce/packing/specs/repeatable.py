@@ -26,8 +26,6 @@ from mapreduce.job import TotalOrder, identity
 from mapreduce.packing.specs.step_inputs import has_users_reader
 from mapreduce.planned import MAP_SIDE, PlannedStep
 
-__all__ = ["may_repeat", "with_stored_samples"]
-
 _NAME_CHARS = 64
 
 
@@ -43,7 +41,8 @@ def may_repeat(step: PlannedStep) -> bool:
         return True
     if _is_declared(step):
         return False
-    from mapreduce.packing.user_code.state.side_effects import Effects, effects_of
+    from mapreduce.packing.user_code.state.known_effects import Effects
+    from mapreduce.packing.user_code.state.side_effects import effects_of
 
     return effects_of(functions) is Effects.NONE
 

@@ -52,7 +52,6 @@ from mapreduce.system.optional_files import read_in
 if TYPE_CHECKING:
     from mapreduce.packing.user_code.installed import Installation, Installed
 
-__all__ = ["Shipment", "needed_by_engine"]
 
 MAX_OWN_FILES = 10_000
 MAX_OWN_BYTES = 512 << 20

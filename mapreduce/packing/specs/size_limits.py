@@ -27,8 +27,6 @@ from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.planned import PlannedJob
 from mapreduce.records.values.columns import pack_column
 
-__all__ = ["check_job", "check_whole"]
-
 _REMEDY = "load it in the workers, from a side file of up to 64 MiB or a file that all peers can read"
 _REMEDY_FOR_CALLS = "pass it as an argument, or in initargs"
 _STEP_FIELDS = ("mapper", "reducer", "combiner", "partitioner", "sort_values", "setup", "teardown", "reader")

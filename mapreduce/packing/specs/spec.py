@@ -28,8 +28,6 @@ from mapreduce.needs import MAX_NAMES
 from mapreduce.packing.specs.bounds import (
     MAX_PARTITIONS,
     MAX_RUNS,
-    MAX_STEPS,
-    MAX_TASKS,
     Counters,
     Hex,
     Index,
@@ -39,41 +37,10 @@ from mapreduce.packing.specs.bounds import (
     Path,
     Stage,
 )
-from mapreduce.plan import CARRIER_STEP, DEFAULT_REPLICAS, DEFAULT_TTL_S, Split
+from mapreduce.plan import CARRIER_STEP, DEFAULT_REPLICAS, DEFAULT_TTL_S, MAX_STEPS, MAX_TASKS, Split
 from mapreduce.records.inputs.names import is_url, without_secrets
 from mapreduce.records.outputs.styles import is_style
 from membership.bounds import Few, Finite, Many, MemberId, Most, Text, UInt
-
-__all__ = [
-    "ITEMS",
-    "MAX_CODE_BYTES",
-    "MAX_COLUMN_BYTES",
-    "MAX_ITEMS_BYTES",
-    "MAX_PARAMS",
-    "MAX_PARTITIONS",
-    "MAX_SIDE_BYTES",
-    "MAX_SIDE_FILES",
-    "MAX_STEPS",
-    "MAX_TASKS",
-    "WITH_IMPORTS",
-    "InputFile",
-    "InputSplit",
-    "JobCode",
-    "JobEnvironment",
-    "JobPlan",
-    "JobSpec",
-    "KeptPart",
-    "Package",
-    "PackedColumn",
-    "Reuse",
-    "RingCache",
-    "RingOutput",
-    "SideInput",
-    "StepPlan",
-    "TaskFolder",
-    "job_id_of",
-    "too_many_runs",
-]
 
 MAX_REPLICAS = 8
 MAX_ATTEMPTS = 100

@@ -19,14 +19,13 @@ from mapreduce.concurrency import limit_of_maps, limit_of_reduces
 from mapreduce.errors import BadValue, JobDefinitionError, UsageError
 from mapreduce.job import TotalOrder
 from mapreduce.needs import amounts_of
+from mapreduce.packing.specs.bounds import MAX_PARTITIONS
 from mapreduce.packing.specs.environments import name_of
 from mapreduce.packing.specs.one_run import wish_for_one_run
 from mapreduce.packing.specs.options import JobOptions, SubmitOptions, output_style, with_defaults
 from mapreduce.packing.specs.repeatable import may_repeat
 from mapreduce.packing.specs.spec import (
-    MAX_PARTITIONS,
     MAX_SIDE_BYTES,
-    MAX_TASKS,
     InputSplit,
     JobCode,
     JobPlan,
@@ -45,6 +44,7 @@ from mapreduce.plan import (
     DEFAULT_SPLIT_BYTES,
     DEFAULT_TTL_S,
     LAUNCH_STEP,
+    MAX_TASKS,
     Split,
     default_partitions,
     execution_order,
@@ -56,9 +56,6 @@ from mapreduce.records.values.columns import pack_column
 from mapreduce.slices import KeyRanges
 from mapreduce.system.warning_lines import warn
 from membership.features import LEVEL
-
-__all__ = ["DEFAULTS", "SubmitOptions", "spec_of"]
-
 
 MAX_NAME_CHARS = 1_024  # the limit of the plan's field
 

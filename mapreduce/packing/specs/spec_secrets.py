@@ -20,8 +20,6 @@ from mapreduce.system.masks import LEAST_CHARS, Mask
 from mapreduce.system.own_secrets import own_secrets
 from mapreduce.system.sharing.lazy_share import current_share
 
-__all__ = ["secrets_of", "with_secrets"]
-
 
 def with_secrets(spec: JobSpec) -> JobSpec:
     """Return a spec that lists its secrets and those that it shares. Its name, maybe a command, has none."""

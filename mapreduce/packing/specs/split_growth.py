@@ -22,8 +22,6 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES, GROWN_TASKS, Split
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import InputSource
 
-__all__ = ["grown_for_ring"]
-
 # The smaller inputs of a large job keep so many tasks. Small files are dealt to nearly as many anyway.
 LEAST_TASKS = 512
 # Rows are often larger between steps than in their files, and each cut takes room in the job's record.

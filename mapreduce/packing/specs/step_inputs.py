@@ -46,22 +46,6 @@ from mapreduce.records.inputs.split_planning import (
 )
 from mapreduce.records.inputs.stretches import LazySplits
 
-__all__ = [
-    "all_sources",
-    "has_users_reader",
-    "is_among",
-    "is_from_memory",
-    "item_starts",
-    "lazy_splits",
-    "own_inputs",
-    "paths_of_steps",
-    "sample_splits",
-    "sources_of",
-    "sources_to_plan",
-    "splits_of",
-    "task_inputs",
-]
-
 # But each of so many files stays one part of an output, as scripts rely on.
 UNCUT_FILES = 8
 # Columns are summed so fast that even this much is a task of a few seconds.

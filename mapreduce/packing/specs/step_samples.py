@@ -32,8 +32,6 @@ from mapreduce.records.inputs.sample_plan import (
 from mapreduce.records.inputs.split_planning import InputSource, one_split
 from mapreduce.records.inputs.stretches import LazySplits, Stretch
 
-__all__ = ["Sample", "has_batch_function", "samples_of_inputs", "samples_of_parts", "spreads_sample"]
-
 # To begin a compressed or Parquet file on a server fetches hundreds of KiB, so fewer of them are sampled.
 SPOTS_PER_DOWNLOAD = 4
 

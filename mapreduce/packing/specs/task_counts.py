@@ -12,10 +12,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mapreduce.packing.specs.spec import MAX_TASKS, StepPlan, too_many_runs
-from mapreduce.plan import default_partitions
-
-__all__ = ["foreseen_excess", "too_many_tasks"]
+from mapreduce.packing.specs.spec import StepPlan, too_many_runs
+from mapreduce.plan import MAX_TASKS, default_partitions
 
 
 def too_many_tasks(step: str, tasks: int) -> str:

@@ -15,8 +15,6 @@ from zipfile import BadZipFile, ZipFile
 
 from mapreduce.packing.user_code.whose_code import PROGRAM_HEADS
 
-__all__ = ["unpack_code_archive", "with_users_paths"]
-
 
 def unpack_code_archive(files: ZipFile, code: str) -> None:
     """Unpack a code archive. Each file appears whole: an earlier try may have failed, or tasks may run."""

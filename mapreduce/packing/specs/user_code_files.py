@@ -43,8 +43,6 @@ from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.optional_files import bytes_in, names_in, read_in
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Imports"]
-
 # Parsing so much takes 5 ms. Beyond it, a cache on disk pays.
 UNCACHED_BYTES = 16 << 10
 MAX_CACHED_JOBS = 256

@@ -15,18 +15,6 @@ from mapreduce.planned import PlannedStep
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import JobOptions
 
-__all__ = [
-    "OF_STATE",
-    "OF_TASKS",
-    "ONE_PARTITION",
-    "ONE_REPARTITION",
-    "OWN_SPLITS",
-    "PER_TASK",
-    "WHOLE_FILES",
-    "asks_for_one_partition",
-    "inherited",
-    "with_division_options",
-]
 
 ONE_PARTITION = "partitions=1"
 ONE_REPARTITION = "repartition(1)"

@@ -16,8 +16,6 @@ from threading import RLock
 from types import CellType, MemberDescriptorType
 from typing import Any, NamedTuple
 
-__all__ = ["ABSENT", "Blank", "blanked", "blanked_for_pickling", "sending"]
-
 ABSENT: Any = object()
 
 _sent: dict[object, Sequence[Blank]] = {}  # by open job; any thread may pack one

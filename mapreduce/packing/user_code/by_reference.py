@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.code import MAIN, job_module_name
 from mapreduce.packing.user_code.pickles import PickleStream, new_stream
 from mapreduce.packing.user_code.state.generators import shared_reduction
 
-__all__ = ["packed_value"]
-
 _CODE = (FunctionType, type)
 _METHODS = (BuiltinMethodType, MethodType)
 _CACHED = type(cache(len))

@@ -52,8 +52,6 @@ from mapreduce.packing.user_code.state.type_hints import (
 from mapreduce.records.values.count_pickles import count_arguments
 from mapreduce.system.annotations import is_annotate_function
 
-__all__ = ["pickled_by_value"]
-
 _SENT_ATTRIBUTES = ("__file__", "__package__")
 
 

@@ -52,8 +52,6 @@ from mapreduce.packing.user_code.state.shared_memory import shared_objects
 from mapreduce.packing.user_code.state.variables import differs_from_source, variables_in
 from mapreduce.planned import PlannedJob
 
-__all__ = ["Globals", "changed_globals", "sendable"]
-
 MAX_OBJECT_BYTES = 16 << 20  # of a value that is no data, such as a model
 _PASS_IT = "if they need this program's value, pass it as an argument"
 _SET_IT_UP = "set it up in a module that your functions import, or in an initializer"

@@ -13,8 +13,6 @@ from collections.abc import Callable
 from importlib import import_module
 from typing import Any
 
-__all__ = ["class_of", "classes", "entries", "forget", "id_of", "track", "unifier"]
-
 _HOME = "cloudpickle.cloudpickle"
 
 

@@ -57,31 +57,6 @@ from mapreduce.system.optional_files import names_in
 from mapreduce.system.spelling import closest
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "JOB_MODULE",
-    "KEPT_NAMES",
-    "MAIN",
-    "OUR_PACKAGES",
-    "Code",
-    "carried_module",
-    "carried_namespace",
-    "executing_user_code",
-    "is_installed",
-    "is_loading",
-    "job_module_name",
-    "load_file",
-    "module_name",
-    "name_of",
-    "namespace",
-    "own_modules",
-    "plan_script",
-    "python_files",
-    "replace_job",
-    "script_name",
-    "spec_of_script",
-    "unpack",
-]
-
 JOB_MODULE = "__ringreduce_job__"
 _REMEDY = "to send a class or function of it, name that in the function that needs it, or move it to a module"
 MAIN = "__main__"

@@ -20,8 +20,6 @@ from mapreduce.packing.user_code.inherited.preamble import with_setup
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.local_files import absolute
 
-__all__ = ["pack", "refuse_while_loading", "repack"]
-
 
 def pack(
     job: PlannedJob, *, file: str | None = None, directory: str | None = None, records: Any = None

@@ -16,8 +16,6 @@ from typing import Any
 
 from mapreduce.records.values.class_lookup import find
 
-__all__ = ["held_by_cache", "wrapped_reduction"]
-
 _a_dispatcher: Any = functools.singledispatch(len)
 _DISPATCHING = _a_dispatcher.__code__
 _OF_A_CACHE = ("cache_parameters", "__wrapped__", *functools.WRAPPER_ASSIGNMENTS)

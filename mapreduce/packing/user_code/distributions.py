@@ -32,18 +32,6 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.system.commands import captured
 from mapreduce.system.optional_files import read_in
 
-__all__ = [
-    "Closure",
-    "applying",
-    "closure",
-    "files_below",
-    "install",
-    "needs_of",
-    "runs_on",
-    "unzip",
-    "write_zip",
-]
-
 INSTALL_LIMIT_S = 1800.0
 
 

@@ -34,19 +34,6 @@ from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.own_secrets import hiding, own_mask
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "Environment",
-    "enter",
-    "of_file",
-    "own_zone",
-    "packages_in_use",
-    "script_block",
-    "use_packages",
-    "variables_of",
-    "variables_set",
-    "zone_rules",
-]
-
 MAX_VARIABLES = 256
 MAX_VARIABLES_BYTES = 100_000  # Linux starts no program with a variable of more than 128 KiB
 MAX_ZONE_BYTES = 64 << 10

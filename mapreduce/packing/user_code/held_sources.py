@@ -36,19 +36,6 @@ from mapreduce.packing.user_code.whose_code import OUR_FOLDERS, is_users_file, n
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.whole_files import read_bytes
 
-__all__ = [
-    "Source",
-    "current",
-    "held",
-    "holding",
-    "imported",
-    "is_reloading",
-    "line_of_source",
-    "script_content",
-    "serve",
-    "watch",
-]
-
 _LIBRARY = os.path.join(os.path.dirname(os.__file__), "")
 
 

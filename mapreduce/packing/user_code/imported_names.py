@@ -25,15 +25,6 @@ from mapreduce.system.optional_files import names_in
 if TYPE_CHECKING:
     import ast
 
-__all__ = [
-    "COMPUTED",
-    "computes_imports",
-    "deciding_strings",
-    "in_items",
-    "in_pickle",
-    "in_source",
-    "note_code",
-]
 
 COMPUTED = "*"
 _IMPORTERS = ("import_module", "__import__", "find_spec")

@@ -28,7 +28,6 @@ from mapreduce.system.optional_files import names_in, read_in
 if TYPE_CHECKING:
     from pathlib import Path
 
-__all__ = ["ENGINE", "Installation", "Installed", "Need", "is_portable_file", "normal_name"]
 
 ENGINE = ("click", "cloudpickle", "msgpack", "msgspec", "pyzmq", "ringreduce", "xxhash", "zstandard")
 """The processes of the engine have loaded these before any job, so they are never fetched or sent."""

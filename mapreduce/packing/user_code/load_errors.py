@@ -13,8 +13,6 @@ from collections.abc import Collection
 from mapreduce.errors import Cause, JobDefinitionError
 from mapreduce.packing.user_code.user_frames import frames_of, is_users, near_path
 
-__all__ = ["refusal", "syntax_error"]
-
 # How dynamic loaders word a library that does not load, and how packages quote the error that they caught.
 _OF_IMPORTS = ("shared object", "invalid ELF header", "dlopen(", "ImportError")
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 from importlib.machinery import ModuleSpec
 from typing import Any, cast
 
-__all__ = ["spec_without_file"]
-
 
 class _NoLoader:
     """Offers neither code nor source, so all who ask treat the module as one without a loader."""

@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.state.generators import is_shared
 from mapreduce.packing.user_code.whose_code import is_users_module
 
-__all__ = ["bound_reduction"]
-
 # A module, a global, and that global's attribute or key (None for the global itself).
 Binding = tuple[str, str, Any]
 _NOT_HELD = (ModuleType, type, type(None), bool, int, float, str, bytes, FunctionType)

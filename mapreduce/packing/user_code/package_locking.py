@@ -41,8 +41,6 @@ from mapreduce.packing.user_code.versions import PYTHON, Platform, own_platform,
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["ENGINE", "Lock", "files_for", "install_without", "lock"]
-
 _UV_SETTINGS = ("sources", "index", "index-url", "extra-index-url", "find-links", "override-dependencies")
 _UV_CONSTRAINTS = "constraint-dependencies"
 

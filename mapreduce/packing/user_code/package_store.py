@@ -24,8 +24,6 @@ from contextlib import contextmanager, suppress
 
 from mapreduce.system.optional_files import cache_directory, names_in, read_in
 
-__all__ = ["MAX_BYTES", "MAX_SETS", "PackageSet", "PackageStore", "user_store"]
-
 MAX_SETS = 8
 MAX_BYTES = 10 << 30
 _PACKAGES = "site-packages"  # modules below this name count as installed

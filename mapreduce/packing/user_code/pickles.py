@@ -13,8 +13,6 @@ from typing import Any, Protocol
 
 from mapreduce.system.sharing import translation
 
-__all__ = ["Deferred", "PickleStream", "new_stream", "opened", "unpickler_class"]
-
 
 class PickleStream(Protocol):
     """What a job is pickled into."""

@@ -15,8 +15,6 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import suppress
 
-__all__ = ["ProtectedTables"]
-
 _NAME = "ringreduce_spares"  # of the function in SQL, and the start of the triggers' names
 _OWN_TABLES = "select name, sql from sqlite_master where type = 'table' and substr(name, 1, 7) != 'sqlite_'"
 

@@ -12,8 +12,6 @@ from mapreduce.errors import InputError
 from mapreduce.packing.user_code.user_frames import users_frames
 from mapreduce.records.inputs.local_files import absolute
 
-__all__ = ["beside", "beside_caller", "side_file_paths"]
-
 
 def beside(directory: str, paths: Mapping[str, str]) -> dict[str, str]:
     """Return the paths, absolute where such a file exists in the directory.

@@ -46,8 +46,6 @@ from typing import IO, Any
 from mapreduce.packing.user_code.whose_code import OUR_FOLDERS, is_users_file
 from mapreduce.system.like_built_in import LikeBuiltIn
 
-__all__ = ["protecting_files"]
-
 _CACHES = {".cache", "__pycache__"}
 _REMOVERS = ("mv", "rm", "rmdir", "shred", "truncate", "unlink")
 _NO_COMMAND = ("/bin/sh", "-c", ":")

@@ -37,8 +37,6 @@ from mapreduce.system.annotations import (
 )
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["as_written", "class_reduction", "filled_members", "reset_registries"]
-
 # Their metaclasses keep all they know in the attributes of the class, or cloudpickle has a rule for them.
 _SURVIVING = ("abc", "builtins", "enum", "pydantic", "typing", "typing_extensions")
 _READING_THE_BODY = frozenset({"__new__", "__init__", "__prepare__"})

@@ -17,8 +17,6 @@ from typing import Any
 from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_name
 from mapreduce.packing.user_code.whose_code import is_users_module
 
-__all__ = ["sentinel_reduction"]
-
 # Each is a module and a global. The script's module is "": its name varies, and an import would run it.
 Names = tuple[tuple[str, str], ...]
 

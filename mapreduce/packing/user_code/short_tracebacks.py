@@ -25,8 +25,6 @@ from mapreduce.system.our_files import MAPREDUCE_FOLDER, OUR_ROOT
 from mapreduce.system.own_secrets import hidden
 from mapreduce.system.plain_text import coloured_lines
 
-__all__ = ["keep_tracebacks", "print_error", "print_our_error", "shorten_our_errors", "shorten_tracebacks"]
-
 _OUR_FOLDERS = tuple(
     os.path.join(OUR_ROOT, name, "") for name in ("mapreduce", "membership", "p2p", "ringreduce")
 )

@@ -18,8 +18,6 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.system.changes.contents import read_range
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
 
-__all__ = ["inside", "pack_directory", "unpack_directory"]
-
 COPY_BYTES = 1 << 20
 
 

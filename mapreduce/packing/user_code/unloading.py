@@ -27,8 +27,6 @@ from mapreduce.packing.user_code.environment import packages_in_use
 from mapreduce.packing.user_code.state.definitions import module_of
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_users_module, names_of, source_file
 
-__all__ = ["Unloader", "is_reimported"]
-
 _SCRIPTS = (MAIN, "__mp_main__")
 _WRAPPERS = (staticmethod, classmethod, type(cache(bool)))
 

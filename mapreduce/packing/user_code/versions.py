@@ -10,16 +10,6 @@ import sys
 from collections.abc import Mapping
 from functools import cache
 
-__all__ = [
-    "PROCESSORS",
-    "PYTHON",
-    "Platform",
-    "markers_of",
-    "own_platform",
-    "own_processor",
-    "parse_platform",
-]
-
 PYTHON = f"{sys.version_info.major}.{sys.version_info.minor}"
 Platform = Mapping[str, str]
 """Decides which wheels run: `system`, `machine`, `libc`, and the `version` of libc or macOS."""

@@ -15,8 +15,6 @@ from pyarrow import types
 
 from mapreduce.records.columns.arrays import as_list, dtype_of, is_valid, numbers, offsets_of
 
-__all__ = ["cast"]
-
 
 def cast(column: Any, kind: pa.DataType, *, safe: bool = True) -> Any:
     """Like `column.cast`, with its errors. Fields of structs are matched by name; missing ones are null."""

@@ -15,8 +15,6 @@ from typing import Any
 
 from mapreduce.errors import JobDefinitionError
 
-__all__ = ["check_kept", "drop_order", "on_dropped_order", "refusal", "refuse_compared"]
-
 Listener = Callable[[str, Sequence[Any]], None]
 
 # No result shows a counter of this form; see `layouts`.

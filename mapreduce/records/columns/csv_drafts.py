@@ -33,19 +33,6 @@ from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.json_text import text_of
 from mapreduce.records.values.memory_sizes import chunks
 
-__all__ = [
-    "Draft",
-    "align_drafts",
-    "common_header",
-    "final_header",
-    "header_at",
-    "header_of",
-    "lines_under",
-    "rewrite_draft",
-    "share_a_column",
-    "with_text_names",
-]
-
 CHUNK_ROWS = 512
 _MARK = b'ringreduce""draft'  # no row gives this line, whatever the delimiter
 _QUOTE = ord('"')  # a number is found several times faster than bytes

@@ -15,8 +15,6 @@ from pyarrow import types
 from mapreduce.records.columns.arrays import contiguous
 from mapreduce.records.columns.casting import cast
 
-__all__ = ["are_comparable", "fits"]
-
 # A cast between the types of one group keeps a value's meaning. One between a number and a text would not.
 _GROUPS = (
     (types.is_integer, types.is_floating),

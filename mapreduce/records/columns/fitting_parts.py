@@ -26,7 +26,6 @@ from mapreduce.system.warning_lines import warn
 if TYPE_CHECKING:
     from mapreduce.records.outputs.folder_tables import Table
 
-__all__ = ["StoredColumns", "check_text"]
 
 # A column that seems new is looked for in so many folders.
 SEARCHED_FOLDERS = 400

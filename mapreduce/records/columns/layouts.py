@@ -14,8 +14,6 @@ from xxhash import xxh3_64_intdigest
 
 from mapreduce.records.columns.none_results import none_warnings
 
-__all__ = ["RUNS_AGAIN", "add_layout", "layout_warnings", "without_layouts"]
-
 # Where layouts of this aspect differ, the job is discarded and its successor warns.
 RUNS_AGAIN = "names"
 _PREFIX = "ringreduce: layouts of "

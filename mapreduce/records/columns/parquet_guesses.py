@@ -13,8 +13,6 @@ import pyarrow.parquet as pq
 
 from mapreduce.records.columns.schemas import GUESSED
 
-__all__ = ["as_stored", "guesses_as", "is_guess"]
-
 _MARK = b"ringreduce.guessed"
 
 

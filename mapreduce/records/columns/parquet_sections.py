@@ -40,8 +40,6 @@ from mapreduce.records.outputs.sections import Spill, layout_id
 from mapreduce.records.outputs.styles import FOLDER_COLUMN
 from mapreduce.records.values.memory_sizes import chunks
 
-__all__ = ["parquet_writer", "table_spills"]
-
 SLICE_BYTES = 2 << 20  # a large table is taken in slices, so that no spill is much too large
 JOINED_FRAMES = 256  # frames may be tiny, so up to this many are converted together
 

@@ -34,18 +34,6 @@ from mapreduce.records.columns.schemas import (
     without_marks,
 )
 
-__all__ = [
-    "columns_with_values",
-    "common_schema",
-    "narrowed",
-    "retyped",
-    "schema_in",
-    "survey",
-    "survey_table",
-    "widen",
-    "widened_columns",
-]
-
 # This is metadata of a survey's schema.
 _LARGE = b"ringreduce.large"
 

@@ -34,8 +34,6 @@ from mapreduce.records.outputs.styles import ESCAPED, FOLDER_COLUMN, OBJECTS, PA
 from mapreduce.records.readers.folders import type_record
 from mapreduce.records.values.memory_sizes import chunks
 
-__all__ = ["MAX_FOLDERS", "PartitionedOutput", "write_folder_pairs", "write_folder_tables"]
-
 MAX_FOLDERS = 100_000
 _NO_COLUMNS = "partition_by names all columns, so the files would have none; leave one out, or add one"
 

@@ -17,8 +17,6 @@ from typing import NamedTuple
 
 from mapreduce.records.readers.folders import TYPE_OF_WORD, word_of
 
-__all__ = ["ValueType", "folder_of", "section_word", "value_types"]
-
 _DECLARED = "!"
 
 

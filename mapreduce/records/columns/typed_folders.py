@@ -45,7 +45,6 @@ from mapreduce.records.values.json_text import text_of
 if TYPE_CHECKING:
     from mapreduce.records.outputs.folder_tables import Table
 
-__all__ = ["NewFolders", "StoredFolders", "declaring", "new_folders"]
 
 # The work for one night must not grow with the table.
 SAMPLED_FOLDERS = 8

@@ -19,7 +19,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from mapreduce.records.compiled.interface import Core
 
-__all__ = ["SWITCH", "core", "status"]
 
 SWITCH = "RINGREDUCE_PURE_PYTHON"
 

@@ -29,8 +29,6 @@ from mapreduce.records.inputs.names import codec_of, is_url
 from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.records.inputs.sniffing import packed_with
 
-__all__ = ["archive_system", "cached_archive"]
-
 # A job that reads only this many members of an archive does not pay for a copy.
 DIRECT_OPENS = 2
 CACHED_ARCHIVES = 2

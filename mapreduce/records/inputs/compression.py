@@ -25,8 +25,6 @@ from mapreduce.records.inputs.input_errors import read_from, reading
 from mapreduce.records.inputs.names import one_line, shown
 from mapreduce.records.inputs.stored_position import stored_position
 
-__all__ = ["HEAD_BYTES", "READ_BYTES", "decompressed"]
-
 MAY_BE_PADDED = ("gzip", "xz")
 # A file's format is detected from this many bytes.  tar's signature ends at byte 263.
 HEAD_BYTES = 4 << 10

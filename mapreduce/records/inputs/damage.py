@@ -25,18 +25,6 @@ from mapreduce.errors import Cause, InputError
 from mapreduce.records.inputs.names import one_line, shown
 from mapreduce.system.plain_text import counted
 
-__all__ = [
-    "DAMAGED_FILES",
-    "SKIPPED",
-    "InputNeedsMemory",
-    "damage_warnings",
-    "damaged",
-    "ignoring_damage",
-    "is_damage",
-    "raise_if_out_of_memory",
-    "with_remedy",
-]
-
 DAMAGED_FILES = "damaged files skipped"
 """The name of the counter."""
 SKIPPED = "damaged file skipped"

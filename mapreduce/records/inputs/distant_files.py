@@ -11,8 +11,6 @@ from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from typing import Protocol
 
-__all__ = ["DistantFile", "is_distant", "offered", "opened_distant", "whole_path"]
-
 
 class DistantFile(Protocol):
     """A whole file, whose bytes never change, and are verified.

@@ -18,8 +18,6 @@ from mapreduce.records.inputs.compression import READ_BYTES
 from mapreduce.records.inputs.input_errors import is_failed_read, reading
 from mapreduce.records.inputs.positions import PositionedFile
 
-__all__ = ["watched", "watching", "watching_local"]
-
 
 def watched(file: BinaryIO, name: str) -> BinaryIO:
     """Wrap a buffered file that is at its start. If a read fails, closing the file raises that again."""

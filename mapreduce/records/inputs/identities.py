@@ -48,19 +48,6 @@ from mapreduce.system.changes.locks import keeping_locks, program_waits
 from mapreduce.system.changes.stamps import Stamp, has_exact_times, stamp_of
 from mapreduce.system.mount_table import mount_of
 
-__all__ = [
-    "UNPROVEN",
-    "Identified",
-    "Identity",
-    "Verdict",
-    "compare",
-    "identify",
-    "local_file",
-    "network_source",
-    "sample_of",
-    "with_digest",
-]
-
 UNPROVEN = "?"
 """Before a path in a peer's refusal: the verdict is `Verdict.UNPROVEN`."""
 

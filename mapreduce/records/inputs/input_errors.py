@@ -11,14 +11,6 @@ from mapreduce.records.inputs.damage import damaged
 from mapreduce.records.inputs.names import is_in_archive, is_url, one_line, shown
 from mapreduce.system.plain_text import plain
 
-__all__ = [
-    "as_permission_errors",
-    "file_changed",
-    "is_failed_read",
-    "read_from",
-    "reading",
-]
-
 _UNREADABLE = "is_unreadable"
 _ARCHIVED = "the object is archived (as in S3 Glacier); restore it first, or leave it out of the inputs"
 

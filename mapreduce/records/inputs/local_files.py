@@ -36,8 +36,6 @@ from mapreduce.records.inputs.remarks import (
 from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["LocalFile", "NoFiles", "absolute", "has_magic", "local_files", "own_output", "with_home"]
-
 _own_outputs: list[str] = []
 
 

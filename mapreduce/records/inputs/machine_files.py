@@ -41,8 +41,6 @@ from mapreduce.records.inputs.table_marks import note_tables
 from mapreduce.system.changes.stamps import has_exact_times
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["MAX_OWN_FILES", "OwnFile", "find_again", "host_name", "list_own_files"]
-
 MAX_OWN_FILES = 100_000
 FEW_FILES = 16  # a dataset cuts an input of few files into smaller splits
 # A log may be rotated between the listing of its directory and the reading of its metadata.

@@ -8,25 +8,6 @@ from typing import Final
 from mapreduce.system.masks import without_credentials
 from mapreduce.system.plain_text import plain
 
-__all__ = [
-    "BUCKETS",
-    "PEERS",
-    "PIECES",
-    "codec_of",
-    "is_in_archive",
-    "is_on_peers",
-    "is_remote",
-    "is_ring",
-    "is_shared_url",
-    "is_url",
-    "is_web",
-    "links_of",
-    "one_line",
-    "ring_name",
-    "shown",
-    "without_secrets",
-]
-
 # The prefix of paths that `mapreduce.records.inputs.partial_files` opens.
 PIECES = "pieces://"
 PEERS = "peers:"

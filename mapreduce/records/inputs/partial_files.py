@@ -47,8 +47,6 @@ from mapreduce.records.inputs.names import PIECES
 from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.system.link_names import file_of
 
-__all__ = ["BlockDamaged", "BlockNotHere", "Gap", "Piece", "Pieces", "Supplier", "pieces_path", "supplied"]
-
 PAGE_BYTES = 1 << 16
 CHECK_BYTES = 16 * PAGE_BYTES
 MOST_HELD_BYTES = 33 << 20  # the longest block of a ring file, with the bytes around it

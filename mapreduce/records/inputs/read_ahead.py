@@ -17,8 +17,6 @@ from typing import NamedTuple
 
 from mapreduce.plan import Split
 
-__all__ = ["ReadAhead", "request_end"]
-
 # Enough to detect a file's format, or to finish an ordinary line.
 MARGIN_BYTES = 8 << 10
 FIRST_REQUEST_BYTES = 256 << 10

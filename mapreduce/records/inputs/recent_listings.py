@@ -19,7 +19,6 @@ from mapreduce.records.inputs.remarks import Remarks
 if TYPE_CHECKING:
     from mapreduce.records.inputs.split_planning import InputSource
 
-__all__ = ["forget_listings", "listed_once", "listing_once"]
 
 FRESH_S = 2.0
 MANY_FILES = 1_000  # fewer are listed again within milliseconds

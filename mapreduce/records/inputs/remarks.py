@@ -19,21 +19,6 @@ from typing import Any, Literal, TypeAlias
 from mapreduce.errors import InputError
 from mapreduce.records.inputs.names import shown
 
-__all__ = [
-    "Hidden",
-    "Remark",
-    "Remarks",
-    "hidden_in",
-    "is_bookkeeping",
-    "is_empty_output",
-    "is_hidden",
-    "is_of_finder",
-    "is_table_log",
-    "is_unasked_metadata",
-    "refuse_half_published",
-    "unfinished",
-]
-
 Hidden: TypeAlias = bool | Literal["_"]
 """Which hidden names a listing has: none, all, or those with an underscore that are no bookkeeping."""
 

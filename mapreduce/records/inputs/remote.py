@@ -33,8 +33,6 @@ from mapreduce.records.inputs.sniffing import packed_with
 from mapreduce.records.inputs.store_connection import Connection, protocols_of
 from mapreduce.records.inputs.web import CODEC_OF_ENCODING, MAX_VERSION_CHARS, WebFile, probe
 
-__all__ = ["content_tag", "open_remote", "version_of", "why_unreachable"]
-
 # A peer has to answer within ten seconds whether it can read a job's inputs.
 CHECK_RETRY_LIMIT_S = 4.0
 # A firewall may drop packets, and client libraries then retry for minutes.

@@ -10,8 +10,6 @@ from typing import Any
 
 from fsspec.asyn import sync
 
-__all__ = ["copy_blob", "download_as_stored", "list_blobs"]
-
 COPY_POLL_S = 0.5
 COPY_LIMIT_S = 3600.0
 

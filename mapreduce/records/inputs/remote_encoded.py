@@ -21,8 +21,6 @@ from mapreduce.records.inputs.sniffing import packed_with
 from mapreduce.records.inputs.web import CODEC_OF_ENCODING
 from mapreduce.system.work_directory import WorkDirectory
 
-__all__ = ["decoded_copy", "encoding_of"]
-
 # The field is free text, and often holds a character set by mistake.
 _COMPRESSIONS = frozenset({"gzip", "x-gzip", "deflate", "br", "zstd"})
 

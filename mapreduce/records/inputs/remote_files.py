@@ -44,7 +44,6 @@ from mapreduce.system.warning_lines import warn
 if TYPE_CHECKING:
     from fsspec import AbstractFileSystem
 
-__all__ = ["RemoteFile", "matching_urls", "remote_files"]
 
 # fsspec's description of a file or directory: "name", "type", "size" and more.
 Info = dict[str, Any]

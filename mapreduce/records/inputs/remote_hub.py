@@ -33,8 +33,6 @@ from fsspec.spec import AbstractBufferedFile, AbstractFileSystem
 from mapreduce.records.inputs.input_errors import file_changed
 from mapreduce.records.inputs.retries import ASKED_LIMIT_S, with_retries, within
 
-__all__ = ["Commit", "commit_urls", "system_at_commit"]
-
 Info = dict[str, Any]
 
 PLAIN_LISTINGS = 3

@@ -13,8 +13,6 @@ from fsspec.asyn import sync
 
 from mapreduce.records.inputs.retries import answer_to
 
-__all__ = ["read_range"]
-
 RANGE_BEHIND_END = 416
 
 

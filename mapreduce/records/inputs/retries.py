@@ -34,20 +34,6 @@ from mapreduce.system.http_errors import HttpError, http_error_in
 from mapreduce.system.line_starts import say
 from mapreduce.system.warning_lines import PREFIX, warn
 
-__all__ = [
-    "BUSY",
-    "RETRY_LIMIT_S",
-    "RetriesExhausted",
-    "announce",
-    "answer_to",
-    "delays",
-    "finds_no_server",
-    "is_transient",
-    "problem_of",
-    "with_retries",
-    "within",
-]
-
 T = TypeVar("T")
 
 FIRST_PAUSE_S = 0.25

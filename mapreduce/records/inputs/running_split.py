@@ -13,8 +13,6 @@ from contextvars import ContextVar
 
 from mapreduce.plan import Split
 
-__all__ = ["planned_split", "reading_split"]
-
 # Not a plain global: Dask may run tasks in several threads of one process.
 _files: ContextVar[Mapping[str, Split] | None] = ContextVar("planned files", default=None)
 

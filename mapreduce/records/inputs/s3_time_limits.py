@@ -34,8 +34,6 @@ from botocore.exceptions import BotoCoreError, ReadTimeoutError
 
 from mapreduce.records.inputs import retries
 
-__all__ = ["limited_options"]
-
 READ_TIMEOUT_S = retries.RETRY_LIMIT_S / 2  # so a dead connection is replaced once
 S3FS_READ_TIMEOUT_S = 15  # any other value of its class attribute is the user's
 ANNOUNCE_AFTER_S = 15.0

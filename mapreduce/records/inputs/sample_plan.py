@@ -28,8 +28,6 @@ from typing import NamedTuple
 from mapreduce.plan import GROWN_TASKS, SAMPLE_SPLIT_BYTES, SAMPLE_SPLITS, sampled
 from mapreduce.records.inputs.names import is_remote
 
-__all__ = ["Quota", "chosen_splits", "is_downloaded", "quotas_of", "quotas_of_pieces", "spot_count"]
-
 SPOTS_PER_PART = 32
 LEAST_SPOTS = 128
 

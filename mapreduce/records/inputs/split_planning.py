@@ -48,7 +48,6 @@ from mapreduce.system.collector import no_collections
 if TYPE_CHECKING:
     from mapreduce.records.readers.batches import Batch
 
-__all__ = ["InputSource", "Reader", "expand", "one_split", "outline_splits", "paths_of", "plan_splits"]
 
 STANDARD_INPUT = "-"
 # A last range that would be smaller than this share of a split is read with the one before it

@@ -10,8 +10,6 @@ import sys
 
 from mapreduce.errors import InputError
 
-__all__ = ["spool_stdin"]
-
 
 def spool_stdin(directory: str) -> str:
     """Copy standard input to a file in a directory, and return the file's path."""

@@ -22,8 +22,6 @@ from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.names import BUCKETS, is_web, links_of, shown
 from mapreduce.records.inputs.retries import RETRY_LIMIT_S, finds_no_server, is_transient, with_retries
 
-__all__ = ["Connection", "file_system", "protocols_of"]
-
 T = TypeVar("T")
 
 # Their paths do not say which host they are on.

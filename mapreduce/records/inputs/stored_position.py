@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-__all__ = ["StoredPosition", "stored_position"]
-
 
 class Stream(Protocol):
     """What is asked of a decompressing stream, also after it is closed."""

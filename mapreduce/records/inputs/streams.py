@@ -22,16 +22,6 @@ from mapreduce.records.inputs.unmarked import check_beginning
 if TYPE_CHECKING:
     from mapreduce.records.inputs.sniffing import Refused
 
-__all__ = [
-    "can_be_entered",
-    "first_bytes",
-    "is_plain_text",
-    "open_source",
-    "open_stored",
-    "open_text",
-    "small_file",
-    "uncompressed_bytes",
-]
 
 # Files that are no text may begin with these, and go on without a control character.
 _LIKE_TEXT = (b"version https://git-lfs", b"%PDF-", b"BZh")

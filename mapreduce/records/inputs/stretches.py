@@ -13,8 +13,6 @@ from typing import Any
 
 from mapreduce.plan import Split
 
-__all__ = ["LazySplits", "Stretch"]
-
 
 @dataclass(frozen=True, slots=True)
 class Stretch(Split):

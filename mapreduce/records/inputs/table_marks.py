@@ -15,8 +15,6 @@ from typing import Any
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import Remark, Remarks
 
-__all__ = ["DELTA", "HUDI", "ICEBERG", "kind_by_markers", "near_roots", "note_tables"]
-
 DELTA = "Delta"
 ICEBERG = "Iceberg"
 HUDI = "Hudi"

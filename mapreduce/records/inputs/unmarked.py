@@ -12,8 +12,6 @@ import re
 from mapreduce.errors import InputError
 from mapreduce.records.inputs.names import shown
 
-__all__ = ["CONTEXT_BYTES", "LineEndCheck", "check_beginning", "check_whole_text"]
-
 # No match of `_LINE_END` looks at more.
 CONTEXT_BYTES = 8
 # A letter's high byte is 00 in Latin, and 03 to 06 or 0E in Greek, Cyrillic, Hebrew, Arabic and Thai.

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-__all__ = ["is_value_folder", "outputs_around"]
-
 
 def is_value_folder(path: str) -> bool:
     """Whether each level of a relative path is like `day=1`. Such a path cannot lead upwards."""

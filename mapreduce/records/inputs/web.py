@@ -48,8 +48,6 @@ from mapreduce.records.inputs.read_ahead import request_end
 from mapreduce.records.inputs.retries import RETRY_LIMIT_S, with_retries
 from mapreduce.system.secret_names import is_marked
 
-__all__ = ["WebFile", "WebInfo", "is_settled", "probe"]
-
 SILENT_LIMIT_S = 60.0
 MAX_VERSION_CHARS = 256
 # A date this much older than the response identifies a version (RFC 7232, section 2.2.2).

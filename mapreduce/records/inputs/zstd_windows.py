@@ -11,8 +11,6 @@ from typing import BinaryIO
 
 import zstandard
 
-__all__ = ["with_least_window"]
-
 _WINDOW_AT = 5
 _SINGLE_SEGMENT = 0x20  # such a frame has its size instead of a window
 _BLOCK_HEADER_BYTES = 3

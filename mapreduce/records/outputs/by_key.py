@@ -37,8 +37,6 @@ from mapreduce.records.outputs.sections import Index, spills_of, write_sections
 from mapreduce.records.outputs.styles import Style
 from mapreduce.records.shuffle.run_format import read_blocks
 
-__all__ = ["MAX_FILES", "KeyedOutput", "file_name"]
-
 MAX_FILES: Final = 10_000
 # Most file systems allow 255; an ending and a checksum come on top.
 MAX_NAME_BYTES: Final = 200

@@ -20,25 +20,6 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.listed_files import is_folder_part
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "States",
-    "at_start",
-    "changed_meanwhile",
-    "check_as_read",
-    "check_not_outdated",
-    "check_unchanged",
-    "digest_of",
-    "note_outdated",
-    "note_replaced",
-    "noted",
-    "one_write",
-    "replaced_folders",
-    "some_folders",
-    "states_of",
-    "warn_of_dropped",
-    "warn_of_staying",
-]
-
 States = Mapping[str, str]
 """For each folder that has parts, a text that changes whenever they do."""
 

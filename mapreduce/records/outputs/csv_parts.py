@@ -17,8 +17,6 @@ from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import part_name
 from mapreduce.records.outputs.styles import ESCAPED, Style
 
-__all__ = ["CsvDrafts", "CsvParts"]
-
 
 class CsvParts(FinishedParts):
     """An `Output` for parts that are final as their tasks have written them."""

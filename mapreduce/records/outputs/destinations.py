@@ -23,7 +23,6 @@ from mapreduce.records.outputs.styles import PARQUET, UPDATING, Style
 if TYPE_CHECKING:
     from mapreduce.records.outputs.part_workers import Workers
 
-__all__ = ["destination_of", "local_directory", "styled"]
 
 _LOCAL = ("file://", "local://")
 

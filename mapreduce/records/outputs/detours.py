@@ -10,8 +10,6 @@ from collections.abc import Collection
 
 from mapreduce.system.next_command import Options, command_with
 
-__all__ = ["detour_line"]
-
 _OF_S3 = (
     *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_ENDPOINT_URL"),
     *("AWS_REGION", "AWS_DEFAULT_REGION", "FSSPEC_S3"),

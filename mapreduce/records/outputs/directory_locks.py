@@ -24,8 +24,6 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from xxhash import xxh3_128_hexdigest
 
-__all__ = ["LOCK", "HiddenDirectory", "hidden_prefix", "holding", "lock_file", "locked", "sweep"]
-
 LOCK = ".lock"
 _LONG_BYTES = 200
 _MAX_TRIED = 10

@@ -44,8 +44,6 @@ from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.sections import Index
 from mapreduce.records.outputs.staging import StagedPart, Staging
 
-__all__ = ["DividedOutput"]
-
 
 class DividedOutput(WaitingParts):
     """The base of such outputs. A name's file ends with the part that brings it to `file_bytes`."""

@@ -22,8 +22,6 @@ from mapreduce.records.outputs.publishing import Output
 from mapreduce.records.outputs.staging import StagedPart, Staging
 from mapreduce.records.outputs.url_outputs import UrlStorage
 
-__all__ = ["EarlyUploads"]
-
 MAX_WAITING_BYTES = 2 << 30
 BATCH_BYTES = 128 << 20
 PAUSE_S = 0.05

@@ -27,17 +27,6 @@ from mapreduce.records.outputs.part_writing import write_encoded, writing
 from mapreduce.records.outputs.sections import Frame, Index, frames_in
 from mapreduce.records.outputs.staging import StagedPart, Staging, file_digest
 
-__all__ = [
-    "Batch",
-    "FilePlan",
-    "RunTrial",
-    "WriteFile",
-    "read_range",
-    "stage_batch",
-    "write_batch",
-    "write_joined",
-]
-
 BATCH_BYTES = 64 << 20
 # Writing and uploading one more file takes about as long as so many more bytes.
 FILE_COST_BYTES = 128 << 10

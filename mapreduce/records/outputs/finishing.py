@@ -42,7 +42,6 @@ from mapreduce.records.outputs.styles import PARQUET, Style
 if TYPE_CHECKING:
     from mapreduce.records.outputs.url_outputs import UrlStorage
 
-__all__ = ["FinishedParts", "WaitingParts", "staging_work"]
 
 # Moving so little takes less time than starting a job, and about as many bytes.
 FEW_BYTES = 128 << 10

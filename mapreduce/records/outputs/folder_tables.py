@@ -24,8 +24,6 @@ from mapreduce.records.outputs.changed_folders import some_folders
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, folders_of
 from mapreduce.records.outputs.styles import is_part
 
-__all__ = ["Table", "innermost"]
-
 
 def innermost(names: Iterable[str]) -> list[str]:
     """Return the folders that directly hold these files, in order."""

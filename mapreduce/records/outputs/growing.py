@@ -59,8 +59,6 @@ from mapreduce.system.optional_files import names_in
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import entries_below, link_or_move
 
-__all__ = ["GrowingDirectory"]
-
 STAGING = f"{TEMPORARY}.00000000"  # readers skip `_temporary.ID` without a warning
 
 

@@ -16,8 +16,6 @@ from pathlib import Path
 from mapreduce.records.inputs.remarks import INCOMPLETE
 from mapreduce.system.output_syncs import sync_output
 
-__all__ = ["mark_incomplete", "unmark_incomplete"]
-
 
 def mark_incomplete(folders: Iterable[Path]) -> None:
     """Return when the marks are on the disk, or raise `OSError`."""

@@ -23,21 +23,6 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.value_folders import is_value_folder, outputs_around
 from mapreduce.records.outputs.styles import is_part
 
-__all__ = [
-    "RUNS",
-    "foreign_refusal",
-    "has_inner_outputs",
-    "is_folder_part",
-    "is_value_folder",
-    "listed_around",
-    "marked_line",
-    "marked_parts",
-    "names_listed",
-    "outputs_around",
-    "table_refusal",
-    "with_inner_outputs",
-]
-
 _SUCCESS = "_SUCCESS"
 _MARK = "partition_by"
 RUNS = "_temporary.7ab1e000"

@@ -18,8 +18,6 @@ from mapreduce.records.outputs.publishing import SUCCESS
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import discard
 
-__all__ = ["stamped", "take_stamp"]
-
 
 @contextmanager
 def stamped(stamp: str, new_directory: str) -> Iterator[None]:

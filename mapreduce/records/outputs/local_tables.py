@@ -28,15 +28,14 @@ from mapreduce.records.outputs.changed_folders import at_start
 from mapreduce.records.outputs.directory_locks import HiddenDirectory, hidden_prefix, holding, sweep
 from mapreduce.records.outputs.folder_tables import innermost
 from mapreduce.records.outputs.listed_files import RUNS
-from mapreduce.records.outputs.publishing import SUCCESS, OutputDirectory, folders_of, writing
+from mapreduce.records.outputs.part_writing import writing
+from mapreduce.records.outputs.publishing import SUCCESS, OutputDirectory, folders_of
 from mapreduce.records.outputs.table_locks import outermost, table_lock
 from mapreduce.records.outputs.table_runs import Run, TableOfRuns
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import read_bytes, write_bytes
-
-__all__ = ["LocalTable"]
 
 _RUN = "run"
 _NEW = "new"

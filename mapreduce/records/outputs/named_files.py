@@ -21,8 +21,6 @@ from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, Destination
 from mapreduce.records.outputs.styles import Style
 from mapreduce.records.values.columns import short_repr
 
-__all__ = ["NamedFiles", "checked_file"]
-
 MAX_NAME_BYTES = 255
 
 

@@ -14,8 +14,6 @@ from xxhash import xxh3_128_digest
 
 from mapreduce.records.outputs.styles import PARQUET, Style, style_of
 
-__all__ = ["PLACEHOLDER_FIELD", "UNFINISHED", "columns_in", "has_escapes", "layout_in", "layout_of"]
-
 # Parquet has no struct without fields. A task that has seen only {} adds this one, and publishing removes it.
 PLACEHOLDER_FIELD = b"#ringreduce.none"
 UNFINISHED = PLACEHOLDER_FIELD

@@ -17,8 +17,6 @@ from typing import Any, BinaryIO
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.records.inputs.names import shown
 
-__all__ = ["write_columns", "write_encoded", "write_part", "writing"]
-
 WRITE_BYTES = 1 << 20
 # Without compression, smaller writes are cheaper: their bytes are still in the cache.
 PLAIN_WRITE_BYTES = 256 << 10

@@ -26,8 +26,6 @@ from mapreduce.system.output_syncs import sync_output, write_synced
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
 
-__all__ = ["is_partial_output", "replace_files"]
-
 PARTIAL = "_PARTIAL"
 
 

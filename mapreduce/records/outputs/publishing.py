@@ -32,25 +32,14 @@ from mapreduce.errors import OutputError
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.records.inputs.names import is_url, shown
 from mapreduce.records.inputs.remarks import is_of_finder
-from mapreduce.records.outputs.listed_files import is_folder_part, is_value_folder, table_refusal
+from mapreduce.records.inputs.value_folders import is_value_folder
+from mapreduce.records.outputs.listed_files import is_folder_part, table_refusal
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.output_syncs import sync_output, write_synced
 from mapreduce.system.whole_files import discard, write_bytes
 from mapreduce.system.work_directory import is_in_work_directory
-
-__all__ = [
-    "Destination",
-    "NumberedParts",
-    "Output",
-    "OutputDirectory",
-    "OutputWrapper",
-    "folders_of",
-    "part_name",
-    "refuse_unfinished",
-    "writing",
-]
 
 TEMPORARY = "_temporary"
 SUCCESS = "_SUCCESS"

@@ -99,11 +99,11 @@ from typing import Any
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import one_line, shown
 from mapreduce.records.inputs.remarks import JOURNAL
+from mapreduce.records.inputs.value_folders import is_value_folder
 from mapreduce.records.outputs.listed_files import (
     foreign_refusal,
     has_inner_outputs,
     is_folder_part,
-    is_value_folder,
     names_listed,
     table_refusal,
     with_inner_outputs,
@@ -123,8 +123,6 @@ from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.work_directory import WorkDirectory
-
-__all__ = ["RemoteOutput", "is_temporary"]
 
 JOURNAL_VERSION = 1
 SPOILED = b'{"version": 1, "spoiled": true}'

@@ -41,8 +41,6 @@ from mapreduce.records.inputs.local_files import with_home
 from mapreduce.records.inputs.names import is_url, links_of, shown, without_secrets
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["already_written", "announce_earlier_run", "is_stamp", "may_read", "name_within", "stamp_name"]
-
 
 def stamp_name(token: str) -> str:
     """Return the name of a publisher's stamp. It has only hex digits, so that all releases skip it."""

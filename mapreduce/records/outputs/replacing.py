@@ -33,6 +33,7 @@ from contextlib import nullcontext, suppress
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import is_of_finder
+from mapreduce.records.inputs.value_folders import is_value_folder, outputs_around
 from mapreduce.records.outputs.changed_folders import (
     States,
     at_start,
@@ -45,20 +46,18 @@ from mapreduce.records.outputs.listed_files import (
     RUNS,
     foreign_refusal,
     has_inner_outputs,
-    is_value_folder,
     listed_around,
     names_listed,
-    outputs_around,
     with_inner_outputs,
 )
 from mapreduce.records.outputs.local_stamps import stamped, take_stamp
+from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import (
     SUCCESS,
     TEMPORARY,
     OutputDirectory,
     folders_of,
     refuse_unfinished,
-    writing,
 )
 from mapreduce.records.outputs.repeats import announce_earlier_run
 from mapreduce.records.outputs.styles import is_part
@@ -66,16 +65,6 @@ from mapreduce.records.outputs.table_locks import table_lock
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import discard, read_bytes
-
-__all__ = [
-    "ReplacedDirectory",
-    "WaitingRoom",
-    "check_written_by_job",
-    "end_exchange",
-    "folder_states",
-    "move_into_place",
-    "put_back",
-]
 
 _OLD = "old"
 # What a system says that cannot exchange two names.

@@ -33,8 +33,6 @@ from mapreduce.context import task
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.records.outputs.part_writing import writing
 
-__all__ = ["Frame", "Index", "Read", "Spill", "frames_in", "layout_id", "spills_of", "write_sections"]
-
 FORMAT = 1
 SPILL_BYTES = 16 << 20
 _HEAD = struct.Struct("<8s8sIQ")

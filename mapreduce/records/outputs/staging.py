@@ -18,22 +18,6 @@ from xxhash import xxh3_128
 
 from mapreduce.records.outputs.part_layouts import layout_of
 
-__all__ = [
-    "FOLDER",
-    "PROBE",
-    "StagedPart",
-    "Staging",
-    "Storage",
-    "close_folder",
-    "file_digest",
-    "is_task_folder",
-    "make_folder",
-    "receipt_name",
-    "receipts_in",
-    "stage",
-    "task_token",
-]
-
 PROBE = "probe"
 FOLDER = -1
 """The size that `Storage.sizes` gives for a folder."""

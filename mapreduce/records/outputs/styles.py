@@ -15,25 +15,6 @@ from typing import Final, NamedTuple
 
 from mapreduce.errors import UsageError
 
-__all__ = [
-    "COMPRESSIONS",
-    "CSV_HEADER",
-    "ESCAPED",
-    "FOLDER_COLUMN",
-    "OBJECTS",
-    "OUT_FORMATS",
-    "PARQUET",
-    "REPLACING",
-    "STYLES",
-    "UPDATING",
-    "Dialect",
-    "Style",
-    "is_escaped_part",
-    "is_part",
-    "is_style",
-    "style_of",
-]
-
 PARQUET: Final = "parquet"
 CSV_HEADER: Final = "csv-header"
 OBJECTS: Final = "objects"

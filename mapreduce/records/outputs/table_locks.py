@@ -14,8 +14,6 @@ from contextlib import ExitStack, contextmanager
 from mapreduce.records.inputs.value_folders import outputs_around
 from mapreduce.records.outputs.directory_locks import hidden_prefix, lock_file, locked
 
-__all__ = ["outermost", "table_lock"]
-
 # Then the job goes on without it: its own caller may hold the lock, as in `flock table/ python job.py`.
 WAIT_S = 30.0
 _POLL_S = 0.02

@@ -54,8 +54,6 @@ from mapreduce.records.outputs.listed_files import RUNS, is_folder_part
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Run", "TableOfRuns"]
-
 VERSION = 1
 
 

@@ -58,8 +58,6 @@ from mapreduce.records.outputs.staging import (
 from mapreduce.records.outputs.url_outputs import UrlDirectory, UrlStorage
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["TaskFolderOutput", "close", "is_open", "open_folder"]
-
 
 def open_folder(url: str) -> Staging:
     """Create a task folder. Raises the store's error if files cannot be written, moved and removed there."""

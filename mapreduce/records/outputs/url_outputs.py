@@ -22,6 +22,7 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.remarks import JOURNAL
 from mapreduce.records.inputs.retries import RetriesExhausted, is_transient
 from mapreduce.records.inputs.store_connection import Connection, protocols_of
+from mapreduce.records.inputs.value_folders import is_value_folder, outputs_around
 from mapreduce.records.outputs.changed_folders import (
     States,
     at_start,
@@ -30,19 +31,11 @@ from mapreduce.records.outputs.changed_folders import (
     states_of,
     warn_of_dropped,
 )
-from mapreduce.records.outputs.listed_files import (
-    RUNS,
-    is_folder_part,
-    is_value_folder,
-    listed_around,
-    outputs_around,
-)
+from mapreduce.records.outputs.listed_files import RUNS, is_folder_part, listed_around
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, folders_of
 from mapreduce.records.outputs.remote_outputs import RemoteOutput
 from mapreduce.records.outputs.staging import FOLDER, PROBE
 from mapreduce.system.warning_lines import warn
-
-__all__ = ["UrlDirectory", "UrlStorage"]
 
 PARALLEL_REQUESTS = 16
 MAX_UPLOADS = 128

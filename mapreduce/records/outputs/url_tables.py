@@ -40,8 +40,6 @@ from mapreduce.records.outputs.url_outputs import UrlDirectory, UrlStorage
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.work_directory import WorkDirectory
 
-__all__ = ["UrlTable"]
-
 PATIENCE_S = 15.0
 ABANDONED_AFTER_S = 7 * 24 * 3600.0
 _POLL_S = 0.25

@@ -24,7 +24,8 @@ from mapreduce.records.inputs.unmarked import check_beginning, check_whole_text
 from mapreduce.records.readers.batches import Batch, FromStart, numbered_batch
 from mapreduce.records.readers.file_checks import CHECK_BYTES
 from mapreduce.records.readers.lines import MAX_RECORD_BYTES, check_positive, codec_name, not_decodable
-from mapreduce.records.values.keeping import ATOMS, own_record
+from mapreduce.records.values.keeping import own_record
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.records.values.memory_sizes import large_bytes
 
 # A reader function's batch ends after so many records, or `batch_bytes` of its file or of large records.

@@ -16,8 +16,6 @@ from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.names import shown
 from mapreduce.records.inputs.streams import open_stored
 
-__all__ = ["check_border", "version_at"]
-
 COMPARED_BYTES = 4 << 10
 _PREFIX = "behind "
 

@@ -17,16 +17,6 @@ from typing import NamedTuple
 
 from mapreduce.records.readers.field_types import GAPS
 
-__all__ = [
-    "DATE_GAPS",
-    "Moment",
-    "has_year_first",
-    "lacks_year",
-    "looks_like_date",
-    "may_be_date",
-    "moment_of",
-]
-
 DATE_GAPS = frozenset(spaced for word in {*GAPS, "NaT"} for spaced in (word, f" {word}", f"{word} "))
 
 _MONTHS = "january february march april may june july august september october november december".split()  # noqa: SIM905  # a third as long as a list

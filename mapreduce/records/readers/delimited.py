@@ -41,8 +41,6 @@ from mapreduce.records.readers.batches import Batch, place
 from mapreduce.records.readers.decoded_lines import BAD_MARK, MarkingDecoder
 from mapreduce.records.readers.lines import MARK, TAIL_BYTES, check_whole, codec_name, not_decodable
 
-__all__ = ["check_delimiter", "delimited_batches", "is_searchable"]
-
 
 def is_searchable(codec: str) -> bool:
     """Whether the bytes of a text occur only where the text does."""

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.records.readers.line_ends import Ends
     from mapreduce.records.readers.regular_rows import Regular
 
-__all__ = ["UnescapingParser", "unescaped_text", "with_unescaped_names"]
 
 _ESCAPE = re.compile(r"'(?='*([=+\-@\t\r\n]))")
 

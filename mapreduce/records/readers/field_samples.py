@@ -16,8 +16,6 @@ from itertools import chain, islice
 
 from mapreduce.records.readers.dates import DATE_GAPS, looks_like_date, may_be_date
 
-__all__ = ["FieldSample", "looks_like_number", "shape_of"]
-
 # A sample of many files on a ring has no other bound. Beyond it, each batch adds one field of each shape.
 MAX_CHARACTERS = 8 << 20
 # So many fields show whether the others are worth a look.

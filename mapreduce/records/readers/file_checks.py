@@ -31,16 +31,6 @@ from mapreduce.records.inputs.names import codec_of, is_in_archive
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_source, open_text
 
-__all__ = [
-    "CHECK_BYTES",
-    "check_bytes",
-    "check_records",
-    "check_text",
-    "damage_in",
-    "damage_near_start",
-    "for_checks",
-]
-
 CHECK_BYTES = 1 << 20
 
 

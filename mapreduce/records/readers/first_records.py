@@ -17,8 +17,6 @@ from mapreduce.planned import PlannedJob
 from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, DerivedBatch
 
-__all__ = ["FirstRecords", "limited", "wanted_rows", "whole_batch"]
-
 # Where a mapper takes text or bytes, records can be told apart only if each is a line: else it gets up to so
 # many bytes more than was asked for.
 WHOLE_BATCH_BYTES = 4 << 10

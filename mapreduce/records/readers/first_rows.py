@@ -16,8 +16,6 @@ from mapreduce.records.readers.dates import looks_like_date
 from mapreduce.records.readers.field_samples import looks_like_number
 from mapreduce.records.readers.field_types import GAPS
 
-__all__ = ["comment_lines", "is_data", "is_spaced", "is_value", "word_above_values"]
-
 Row = Sequence[str]
 
 _YEAR = re.compile(r"(1[6-9]|2[01])\d\d")

@@ -12,8 +12,6 @@ from functools import partial
 from itertools import chain
 from typing import Any, TypeVar
 
-__all__ = ["Ends", "LineEnds", "restore_ends"]
-
 Ends = Callable[[], bytes]
 """It returns the `lines.line_end_codes` of a text. Lines without a code end with "\\n"."""
 

@@ -16,8 +16,6 @@ from mapreduce.records.inputs.names import PIECES, is_url, shown
 from mapreduce.records.readers import batches
 from mapreduce.records.readers.batches import line_ends
 
-__all__ = ["LineNumbers", "LineOrigin", "first_line"]
-
 COUNTED_BYTES = 32 << 20  # a task reads this much again, although nothing has failed
 
 _in_use: ContextVar[LineNumbers | None] = ContextVar("line numbers", default=None)

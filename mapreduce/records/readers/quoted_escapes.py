@@ -9,8 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-__all__ = ["with_literal_escapes_doubled"]
-
 
 def with_literal_escapes_doubled(
     lines: Iterable[str], delimiter: str, quote: str, escape: str, *, skips_spaces: bool

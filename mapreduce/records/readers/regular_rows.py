@@ -21,17 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.records.readers.line_ends import Ends
     from mapreduce.records.readers.tables import Csv
 
-__all__ = [
-    "FEW_UNTYPED_ROWS",
-    "WIDE_COLUMNS",
-    "Regular",
-    "Splitter",
-    "Strings",
-    "Unconverted",
-    "is_wide_and_short",
-    "rows_of_columns",
-    "texts_of",
-]
 
 WIDE_COLUMNS = 256
 FEW_ROWS = 48

@@ -45,8 +45,6 @@ from mapreduce.records.readers.lines import MAX_RECORD_BYTES, TAIL_BYTES, LineBa
 from mapreduce.records.readers.table_rows import Parser
 from mapreduce.records.readers.tables import Csv, parser_and_beginning
 
-__all__ = ["cut_at_rows"]
-
 BATCH_BYTES = 64 << 10
 DISTANT_BATCH_BYTES = 2 << 10
 MAX_REMEMBERED = 256

@@ -24,8 +24,6 @@ from mapreduce.errors import InputError
 from mapreduce.records.readers.field_samples import FieldSample, looks_like_number
 from mapreduce.records.readers.inference import Notation, narrowest, type_of
 
-__all__ = ["Reading", "readings_with_separators"]
-
 _SIGNS = frozenset(".,'\u2019 \xa0\u202f")
 
 

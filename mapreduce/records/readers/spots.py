@@ -20,8 +20,6 @@ from mapreduce.plan import Split
 from mapreduce.records.inputs.running_split import reading_split
 from mapreduce.records.readers.batches import Batch
 
-__all__ = ["Spot", "SpotReader", "joined"]
-
 MAX_HELD_BYTES = 16 << 20
 WINDOW_GROWTH = 4
 

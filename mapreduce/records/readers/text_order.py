@@ -33,19 +33,6 @@ from mapreduce.records.readers.field_types import plain_number
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.key_bytes import order_bytes
 
-__all__ = [
-    "AsText",
-    "ByValue",
-    "Dates",
-    "Numbers",
-    "Order",
-    "Refused",
-    "Unseen",
-    "examples_of",
-    "order_of",
-    "two_spellings",
-]
-
 # Of a column, so many shapes and different fields travel to the tasks.
 MAX_EXAMPLES = 256
 

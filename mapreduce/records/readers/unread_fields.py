@@ -10,8 +10,6 @@ from typing import Any, NoReturn, Self
 
 from mapreduce.errors import InputError
 
-__all__ = ["UnreadField"]
-
 _OPERATORS = "add sub mul truediv floordiv mod divmod pow"
 _USES = (
     "eq ne lt le gt ge hash bool str repr format int float complex index round trunc floor ceil neg pos abs "

@@ -20,7 +20,6 @@ from typing import TYPE_CHECKING, Final
 if TYPE_CHECKING:
     from zstandard import ZstdCompressor
 
-__all__ = ["BUNDLE_BYTES", "BlockCompressor", "Payload", "unbundled"]
 
 BUNDLE_BYTES: Final = 768 << 10  # a bundle ends with the block that reaches this; a full block is one alone
 LEAST_RATIO: Final = 2

@@ -19,8 +19,6 @@ from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair, is_one_key
 from mapreduce.records.values.value_order import ValueOrder, sort_values
 
-__all__ = ["Combine", "Combined", "OnePairEach", "combined", "recombined"]
-
 
 class OnePairEach(NamedTuple):
     """The pairs of a combiner that is known to give one for each key, under that key."""

@@ -29,16 +29,6 @@ from mapreduce.records.values.value_order import ValueOrder, sort_values
 if TYPE_CHECKING:
     from mapreduce.records.compiled.interface import SortedBlocks
 
-__all__ = [
-    "GroupLists",
-    "SortedGroups",
-    "drained",
-    "gather",
-    "gather_decoded",
-    "payloads_of",
-    "sorted_blocks",
-    "stay_encoded",
-]
 
 # Keys, and a list of values for each.
 Lists = tuple[list[Any], list[list[Any]]]

@@ -21,7 +21,8 @@ from typing import Any, NamedTuple
 from mapreduce.errors import JobDefinitionError
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.run_format import columns_of
-from mapreduce.records.values.keeping import ATOMS, keep_all, keep_under, never_changes
+from mapreduce.records.values.columns import never_changes
+from mapreduce.records.values.keeping import keep_all, keep_under
 from mapreduce.records.values.keys import (
     Pair,
     equals_its_like,
@@ -30,7 +31,7 @@ from mapreduce.records.values.keys import (
     order_key,
     plain_form,
 )
-from mapreduce.records.values.kinds import kind_of
+from mapreduce.records.values.kinds import ATOMS, kind_of
 
 _OWN_TOKENS = frozenset({str, bytes, type(None), int, float, bool})
 _TEXTS = frozenset({str, bytes, type(None)})

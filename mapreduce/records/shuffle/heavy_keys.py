@@ -19,8 +19,6 @@ from mapreduce.context import task as context
 from mapreduce.records.shuffle.partitioner import Splitter
 from mapreduce.records.values.shown_keys import shown_key
 
-__all__ = ["HeavyKeys"]
-
 REPORTED_KEYS = 5
 TRACKED_KEYS = 64
 LEAST_SHARE = 1 / 256

@@ -31,8 +31,6 @@ from mapreduce.records.values.keys import order_key
 from mapreduce.records.values.memory_sizes import large_bytes
 from mapreduce.records.values.value_order import ValueOrder
 
-__all__ = ["KeyRange", "key_ranges", "streamed_group"]
-
 # More would make the blocks of each range small. Ranges that stay too large are cut again.
 MAX_BORDERS = 255
 SAMPLES_PER_RANGE = 32

@@ -51,8 +51,6 @@ from mapreduce.records.values.keys import Pair, in_key_order
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk, weight_of
 from mapreduce.records.values.value_order import ValueOrder, sort_values
 
-__all__ = ["EARLY_PAIRS", "EncodedPairs", "MapOutput"]
-
 # Estimated bytes of pairs in one combiner round.  A constant: see above.
 ROUND_BYTES = 96 << 20
 # Of large pairs a round holds less, since a combiner may copy all of them at once.

@@ -23,8 +23,6 @@ from mapreduce.records.shuffle.run_ranges import OpenFiles, RunRange, write_merg
 from mapreduce.records.values.keys import order_key
 from mapreduce.records.values.value_order import FailedAtKey, ValueOrder
 
-__all__ = ["MAX_FAN_IN", "MIN_FAN_IN", "fan_in_for", "merge_pairs", "merge_runs"]
-
 # A decoded block takes about so many times its encoded size.
 DECODED_FACTOR = 8
 # A run of large values holds so many times its largest block: as read, decoded, and the value before.

@@ -19,8 +19,6 @@ from mapreduce.records.shuffle.run_ranges import RunRange, range_of, shuffle_wri
 from mapreduce.records.values.keys import HASH_LIBRARY
 from mapreduce.records.values.kinds import built
 
-__all__ = ["OpenRuns"]
-
 
 class _Pieces(list[bytes]):
     """A file in memory that never copies what it holds in order to grow."""

@@ -19,16 +19,6 @@ from mapreduce.records import compiled
 from mapreduce.records.shuffle.weighted_keys import weighted_borders
 from mapreduce.records.values.keys import Partitions, cuts_at, in_key_order, order_key, sort_keys
 
-__all__ = [
-    "Part",
-    "Splitter",
-    "borders_of",
-    "split_by_borders",
-    "split_by_function",
-    "split_by_hash",
-    "split_by_index",
-]
-
 # Keys and beside each a row: a list of values, or one value.
 Part = tuple[list[Any], list[Any]]
 

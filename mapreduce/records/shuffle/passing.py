@@ -22,7 +22,6 @@ from mapreduce.records.values.keys import Pair, in_key_order
 if TYPE_CHECKING:
     from mapreduce.records.compiled.interface import SortedBlocks
 
-__all__ = ["PIECE_BYTES", "LineLayout", "sorted_lines", "sorted_pairs"]
 
 SLICE_PAIRS = 512
 PIECE_BYTES = 256 << 10

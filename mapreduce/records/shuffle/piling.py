@@ -21,8 +21,6 @@ from typing import Any
 from mapreduce.records.shuffle.groups import Groups, KeyCounts, Pile, Rows
 from mapreduce.records.values.keys import Pair
 
-__all__ = ["SAMPLE_PAIRS", "GroupsOrPile"]
-
 SAMPLE_PAIRS = 16_384
 # A pile pays if the estimate lets it be a few times as large as the sample.
 LEAST_PILE = 4

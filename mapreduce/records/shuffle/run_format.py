@@ -34,7 +34,7 @@ from mapreduce.errors import BadValue
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.block_compression import BUNDLE_BYTES, BlockCompressor, Payload, unbundled
 from mapreduce.records.values.columns import MARKED, TUPLES, is_constant, pack_column, unpack_column
-from mapreduce.records.values.keeping import ATOMS
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk
 
 if TYPE_CHECKING:

@@ -20,19 +20,6 @@ from mapreduce.records.values.memory_sizes import CHUNK_BYTES, LARGE_BYTES, larg
 if TYPE_CHECKING:
     from mapreduce.records.shuffle.groups import Rows
 
-__all__ = [
-    "OpenFiles",
-    "RunRange",
-    "Spills",
-    "encoding_runs",
-    "finished",
-    "memory_needed",
-    "range_of",
-    "shuffle_writer",
-    "write_copies",
-    "write_merged",
-    "write_rows",
-]
 
 # What Python needs to keep a new key with its list, beside the key's own bytes; and a value's object.
 KEY_OVERHEAD_BYTES = 200

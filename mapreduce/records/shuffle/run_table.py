@@ -15,8 +15,6 @@ from typing import Any
 
 from mapreduce.records.shuffle.run_ranges import RunRange
 
-__all__ = ["NO_RUNS", "PartitionRuns", "RunTable"]
-
 _NUMBERS = 6  # the fields of a `RunRange` between its path and its digest
 
 

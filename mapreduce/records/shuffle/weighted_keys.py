@@ -10,8 +10,6 @@ from typing import Any
 
 from mapreduce.records.values.keys import in_key_order, order_key, sorts_by_itself
 
-__all__ = ["Weighted", "thinned", "weighted_borders"]
-
 Weighted = tuple[Any, float]
 
 

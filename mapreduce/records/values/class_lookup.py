@@ -16,8 +16,6 @@ import sys
 from contextlib import suppress
 from typing import Any
 
-__all__ = ["find", "imported", "name_of"]
-
 _MAIN = "__main__"
 # Whether this process runs a job's tasks, which may import and call what the job's own data names.
 in_task = False

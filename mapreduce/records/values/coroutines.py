@@ -12,8 +12,6 @@ from typing import Any
 
 from mapreduce.errors import BadValue
 
-__all__ = ["refuse_held_coroutine"]
-
 SEARCHED_LEVELS = 4
 SEARCHED_ITEMS = 10_000  # of each level
 _HOLDERS: dict[type, Callable[[Any], Iterable[object]]] = {

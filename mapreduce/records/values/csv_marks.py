@@ -14,8 +14,6 @@ from typing import Any
 
 from mapreduce.records import compiled
 
-__all__ = ["CODE", "copied_class", "csv_row_of", "marked_class", "marking"]
-
 CODE = 19  # of the msgpack extension
 
 marked_class: ContextVar[type | None] = ContextVar("travels with a mark", default=None)

@@ -15,8 +15,6 @@ from typing import Any, cast
 from mapreduce.records.values.keeping import keep
 from mapreduce.records.values.kinds import FACTORIES, PLAIN_KINDS
 
-__all__ = ["Copies", "constant_of"]
-
 _CONTAINERS = (*FACTORIES.values(), collections.defaultdict, collections.deque)
 
 

@@ -35,8 +35,6 @@ from mapreduce.records.values.keys import normal_key, order_key
 from mapreduce.records.values.kinds import HELD, PLAIN_KINDS, base_kind_of, plain_dict
 from mapreduce.system.sharing.translation import as_on_client
 
-__all__ = ["json_of", "plain_of", "text_of"]
-
 _CONSTANTS = {None: "null", True: "true", False: "false"}
 # The classes of dates and times that were met, which `text_of` need not look up again.
 _ISO_TYPES: set[type] = set()

@@ -16,27 +16,11 @@ from typing import Any
 from mapreduce.errors import BadValue
 from mapreduce.records import compiled
 from mapreduce.records.values import pickled
-from mapreduce.records.values.columns import never_changes, short_repr
+from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.csv_marks import copied_class
 from mapreduce.records.values.kinds import ATOMS, built, is_standard_time, kind_of
 from mapreduce.records.values.shown_keys import shown_key
 from mapreduce.system.warning_lines import warn
-
-__all__ = [
-    "ATOMS",
-    "is_pandas_gap",
-    "keep",
-    "keep_all",
-    "keep_under",
-    "kept_lists",
-    "kept_pairs",
-    "kept_rows",
-    "kept_table_row",
-    "never_changes",
-    "own_record",
-    "refused_value",
-    "refusing",
-]
 
 _are_atoms = ATOMS.issuperset
 

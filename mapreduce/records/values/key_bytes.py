@@ -36,8 +36,6 @@ from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.kinds import microseconds_of
 from mapreduce.system.sharing.translation import as_on_client
 
-__all__ = ["NAN_HAS_NO_ORDER", "encoder_of", "equality_bytes", "order_bytes"]
-
 NAN_HAS_NO_ORDER = "NaN has no place in an order; filter it out, or replace it in the key"
 _END = b"\x00"
 _INVERTED = bytes(range(255, -1, -1))

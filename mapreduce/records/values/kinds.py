@@ -28,23 +28,6 @@ from mapreduce.errors import BadValue
 from mapreduce.records.values import csv_marks, pickled
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "ATOMS",
-    "FACTORIES",
-    "HELD",
-    "PLAIN_KINDS",
-    "Kind",
-    "OtherRow",
-    "base_kind_of",
-    "built",
-    "forget_kinds",
-    "is_standard_time",
-    "kind_of",
-    "microseconds_of",
-    "only_written",
-    "plain_dict",
-]
-
 PLAIN_KINDS: Final = frozenset({type(None), bool, int, float, str, bytes})
 # Types whose values never change, the plain ones and those of other kinds that were met.
 ATOMS: Final[set[type]] = set(PLAIN_KINDS)

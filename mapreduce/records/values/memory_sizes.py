@@ -17,8 +17,6 @@ from typing import Any, Protocol
 from mapreduce.records import compiled
 from mapreduce.records.values.kinds import ATOMS, PLAIN_KINDS, kind_of
 
-__all__ = ["CHUNK_BYTES", "LARGE_BYTES", "Chunk", "chunks", "large_bytes", "next_chunk", "weight_of"]
-
 CHUNK_BYTES = 4 << 20
 # The compiled core has the next four, too.
 LARGE_BYTES = 1 << 10

@@ -15,17 +15,6 @@ from typing import Any, Final
 from mapreduce.errors import BadValue
 from mapreduce.records.values.kinds import ATOMS, Kind, full_name
 
-__all__ = [
-    "BUILT",
-    "dataclass_kind",
-    "enum_kind",
-    "factory",
-    "factory_name",
-    "in_task",
-    "known_numpy",
-    "namedtuple_kind",
-]
-
 
 def _unfound(value_type: type) -> BadValue:
     return BadValue(

@@ -13,8 +13,6 @@ from typing import Any, Final
 from mapreduce.records.values.kinds import Kind
 from mapreduce.records.values.named import in_task, known_numpy
 
-__all__ = ["BUILT", "kind_of_numpy"]
-
 # Data types that Python reads without numpy, as `memoryview` calls them on a little-endian machine.
 _FORMATS: Final[dict[str, Any]] = {
     "|b1": "?",

@@ -16,8 +16,6 @@ from mapreduce.errors import BadKey, BadValue
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import normal_key, order_key
 
-__all__ = ["OrderAsKeys"]
-
 _ALWAYS_ALIKE = frozenset({str, bytes, int, bool, date, timedelta})
 
 

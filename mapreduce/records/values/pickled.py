@@ -17,8 +17,6 @@ from typing import Any
 from mapreduce.errors import BadValue
 from mapreduce.system.sharing import translation
 
-__all__ = ["CODE", "is_pickling", "pickle_of", "pickling", "reopened", "unpickled"]
-
 CODE = 40  # of the msgpack extension
 
 _BufferCallback = Callable[[pickle.PickleBuffer], bool] | None

@@ -22,7 +22,6 @@ if TYPE_CHECKING:
 
     from mapreduce.steps.operations import Operation
 
-__all__ = ["PAIR_KEY", "decoded", "original_keys", "shown_key", "takes_encoded_keys"]
 
 F = TypeVar("F", bound=Callable[..., object])
 PAIR_KEY = "#key"  # the column in which a join of pairs has its encoded keys

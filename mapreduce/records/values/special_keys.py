@@ -21,8 +21,6 @@ from typing import Any
 from mapreduce.errors import BadKey
 from mapreduce.records.values.kinds import kind_of, microseconds_of
 
-__all__ = ["place_of", "without_zeros"]
-
 
 def place_of(key: Any, order_of: Callable[[Any], Any]) -> tuple[Any, ...]:
     """Return the rank of a key and its position within that.

@@ -10,8 +10,6 @@ from collections.abc import Callable, Iterable
 from itertools import chain, islice
 from typing import Any
 
-__all__ = ["FailedAtKey", "ValueOrder", "sort_values"]
-
 ValueOrder = Callable[[Any], Any]
 # The values of so many keys are checked at once; see `mapreduce.records.values.order_as_keys`.
 CHECKED_KEYS = 64

@@ -16,8 +16,6 @@ from typing import Any, Final
 from mapreduce.errors import BadValue
 from mapreduce.records.values import class_lookup, pickled
 
-__all__ = ["zone_apart", "zone_built"]
-
 _MICROSECOND: Final = timedelta(microseconds=1)
 _DATEUTIL: Final = "dateutil"
 _PYTZ: Final = "pytz"

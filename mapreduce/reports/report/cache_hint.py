@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, NamedTuple
 if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Progress
 
-__all__ = ["CacheHint"]
 
 LONG_S = 600.0
 WATCH_S = 20.0

@@ -7,8 +7,6 @@ from typing import Any
 
 import networkx as nx
 
-__all__ = ["critical_path"]
-
 
 def critical_path(steps: Sequence[Mapping[str, Any]]) -> list[Any]:
     """Return the chain of steps that takes longest: no order of the others makes the job shorter than it.

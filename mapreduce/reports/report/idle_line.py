@@ -27,8 +27,6 @@ from math import inf
 from mapreduce.system import line_starts
 from mapreduce.system.terminal import ERASE_REST, footer_text
 
-__all__ = ["IdleLine", "idle_line"]
-
 SILENCE_S = 2.0
 _NO_WRAP = "\x1b[?7l"  # wide characters must not make a second row
 _WRAP = "\x1b[?7h"

@@ -7,8 +7,6 @@ from collections.abc import Sequence
 from mapreduce.reports.traces.live import Live
 from mapreduce.system.plain_text import counted
 
-__all__ = ["few_slots_warning", "why_idle"]
-
 
 def why_idle(kind: str, step: str, lives: Sequence[Live], *, idle: int, slots: int) -> str:
     """Return the warning for a stage with these running attempts, or "" if there is none to give."""

@@ -21,19 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import JobTrace
 
 
-__all__ = [
-    "check_report",
-    "check_reports",
-    "is_page",
-    "job_report",
-    "reuse_text",
-    "show_summary",
-    "summary",
-    "tell_retried_calls",
-    "write_bad_records",
-    "write_report",
-]
-
 FilePath = str | os.PathLike[str]
 
 COUNTERS_SHOWN = 20

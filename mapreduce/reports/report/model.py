@@ -15,8 +15,6 @@ from mapreduce.reports.traces.run_summary import run_summary, users_counters
 from mapreduce.reports.traces.trace import AttemptRecord, JobSummary, JobTrace, StageTrace
 from mapreduce.system.peer_names import name_of
 
-__all__ = ["page_data", "summary_data"]
-
 MAX_HOT_LINES = 200
 _LEAST_STAGE_S = 1e-6  # a stage without a duration would fall off the end of the longest path
 

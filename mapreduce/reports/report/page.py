@@ -21,8 +21,6 @@ from mapreduce.reports.traces.run_summary import run_summary
 from mapreduce.reports.traces.trace import JobTrace
 from mapreduce.system.plain_text import plain
 
-__all__ = ["document", "report_html"]
-
 _ASSETS = Path(__file__).with_name("assets")
 _SHARED_SCRIPTS = [_ASSETS / f"{one}.js" for one in ("dom", "widgets", "stream", "stages", "profile", "job")]
 

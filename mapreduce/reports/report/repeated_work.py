@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Progress
     from mapreduce.reports.traces.live import Live
 
-__all__ = ["RepeatedWork"]
 
 # A task also seems younger for a moment if a view is stale, or if a backup outlasts the winner.
 SURE_AFTER_S = 5.0

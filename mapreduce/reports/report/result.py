@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from mapreduce.records.columns.table import Table
     from mapreduce.reports.traces.trace import JobTrace
 
-__all__ = ["Result"]
-
 
 class Result(ABC):
     """A finished job's output, which you can iterate.

@@ -25,8 +25,6 @@ from mapreduce.system.masks import MASK
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import coloured_lines
 
-__all__ = ["ScriptOutput", "streams_are_merged"]
-
 MAX_REMEMBERED = 1_000_000  # different lines; a terminal shows further ones again at the end
 
 

@@ -9,8 +9,6 @@ import linecache
 import re
 import sys
 
-__all__ = ["with_source_lines"]
-
 # In an exception group, each line has a margin of bars.
 _FRAME_WITHOUT_SOURCE = re.compile(
     r'^(?P<margin>[ |]+)File "(?P<file>.+)", line (?P<line>\d{1,9}), in .+$(?!\n(?P=margin)  )', re.MULTILINE

@@ -24,8 +24,6 @@ from typing import Self
 from mapreduce.reports.report.idle_line import idle_line
 from mapreduce.system.plain_text import plain, size_text
 
-__all__ = ["Wait", "WaitLine", "is_quiet", "may_use_idle_line", "quietly", "wait_line"]
-
 SHOW_AFTER_S = 2.0
 DRAW_EVERY_S = 0.25
 BAR_SWITCH = "RINGREDUCE_POOL_BAR"

@@ -18,8 +18,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import JobTrace
     from mapreduce.system.masks import Mask
 
-__all__ = ["Amendment", "amended_head", "amended_trace"]
-
 
 class Amendment(NamedTuple):
     """Each field that is not empty replaces what the trace has. So it may be applied twice.

@@ -32,8 +32,6 @@ from mapreduce.reports.traces.trace import (
     TraceEvent,
 )
 
-__all__ = ["build_trace", "summary_of"]
-
 MEASURED = ("duration_s", "records_in", "records_out", "bytes_in", "bytes_out", "peak_memory_bytes")
 HEAVY_KEYS = 10
 MINOR_SHARE = 0.05

@@ -34,8 +34,6 @@ from mapreduce.reports.traces.head import HEAD, Parts, unpack_head
 from mapreduce.reports.traces.session_names import MAX_SESSION_JOBS, session_job_in
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["MAX_BYTES", "Archive", "job_in"]
-
 MAX_JOBS = 1_000
 MAX_DAYS = 30.0
 MAX_BYTES = 256 << 20

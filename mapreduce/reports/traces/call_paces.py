@@ -14,8 +14,6 @@ from itertools import accumulate
 from mapreduce.reports.traces.call_spans import Span
 from mapreduce.reports.traces.trace import PeerCalls
 
-__all__ = ["LEAST_BUSY_S", "call_time_s", "peer_calls"]
-
 SLOW_FACTOR = 2.0
 LEAST_CALLS = 3
 LEAST_BUSY_S = 2.0  # below that, the start of a process decides

@@ -15,8 +15,6 @@ import msgspec
 from mapreduce.reports.traces.trace import AttemptRecord, AttemptState, StageTrace
 from membership.bounds import Finite, MaybeNode, Text, UInt
 
-__all__ = ["Span", "attempt_of", "pack_span", "unpack_spans"]
-
 
 class Span(msgspec.Struct, kw_only=True, array_like=True):
     """Calls on one peer. New fields go last.

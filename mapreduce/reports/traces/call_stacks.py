@@ -12,8 +12,6 @@ from typing import Any
 
 from mapreduce.reports.traces.stack_readers import MAX_WALKED, CodeLocation, location_of, walk
 
-__all__ = ["call_stacks", "running_calls"]
-
 MAX_CALLS = 16  # that are read at a time
 
 running_calls: dict[object, Any] = {}

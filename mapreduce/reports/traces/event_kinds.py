@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["ROUTINE_KINDS"]
-
 ROUTINE_KINDS = frozenset({"claimed", "granted", "pushed", "committed", "copied"})
 """What `mapreduce.engines.ring.leader.activity` counts by the second.
 

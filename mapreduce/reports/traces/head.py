@@ -12,8 +12,6 @@ from typing import Any, Final, TypedDict
 
 import msgpack
 
-__all__ = ["HEAD", "MAX_TRACEBACK_CHARS", "Head", "Parts", "pack_head", "unpack_head"]
-
 HEAD: Final = 0
 MAX_TRACEBACK_CHARS: Final = 8_192
 Parts = Mapping[int, bytes | bytearray]

@@ -12,8 +12,6 @@ from mapreduce.reports.traces.run_summary import REPLACED, summed_tallies
 from mapreduce.reports.traces.session_names import MAX_SESSION_JOBS, SessionJob, session_job_in
 from mapreduce.reports.traces.trace import AttemptRecord, JobSummary, JobTrace, Leadership, StageTrace
 
-__all__ = ["joined_traces", "session_members", "session_trace", "title_of", "with_sessions"]
-
 _COUNT_OF_JOBS = re.compile(r" \([\d,]+( of [\d,]+)? jobs\)$")
 _SUMMED = [name for name in JobSummary.__struct_fields__ if JobSummary.__annotations__[name] == "int"]
 

@@ -26,8 +26,6 @@ import msgpack
 from mapreduce.reports.traces.live import input_name
 from mapreduce.reports.traces.stack_times import MAX_PACKED_BYTES, StackTimes
 
-__all__ = ["MAX_JOURNAL_BYTES", "MEASURES", "Journal", "has_read_no_record", "partitions_per_column", "rows"]
-
 BEGAN: Final = 0
 STAGE: Final = 1
 GRANTED: Final = 2

@@ -7,17 +7,6 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-__all__ = [
-    "MAX_TEXT_CHARS",
-    "Live",
-    "Outlook",
-    "input_name",
-    "outlook",
-    "stage_share",
-    "task_shares",
-    "unpack_live",
-]
-
 MAX_TEXT_CHARS: Final = 256
 MAX_ADVICE_CHARS: Final = 400
 LEAST_ELAPSED_S: Final = 2.0

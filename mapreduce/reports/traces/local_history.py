@@ -24,7 +24,6 @@ from mapreduce.system.optional_files import state_directory
 if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import JobSummary, JobTrace
 
-__all__ = ["TraceSnapshot", "amend", "find", "is_enabled", "record", "running", "summaries"]
 
 MIN_ID_CHARS = 4
 SNAPSHOT_KEPT_S = 120.0

@@ -23,8 +23,6 @@ import msgpack
 from mapreduce.reports.traces.journal import MEASURES, partitions_per_column
 from mapreduce.system.kernel_figures import resident_bytes
 
-__all__ = ["Meter"]
-
 _pack = msgpack.Packer(unicode_errors="backslashreplace").pack
 _PAGE_BYTES = resource.getpagesize()
 _MAXRSS_UNIT_BYTES = 1 if sys.platform == "darwin" else 1024

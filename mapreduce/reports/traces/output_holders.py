@@ -14,8 +14,6 @@ from msgspec.structs import replace
 
 from mapreduce.reports.traces.trace import AttemptRecord, JobTrace
 
-__all__ = ["with_holders"]
-
 
 def with_holders(trace: JobTrace, held: Mapping[str, Collection[int]], unanswered: Iterable[str]) -> JobTrace:
     """Fill in the attempts and stages of one job's trace, and return it.

@@ -8,8 +8,6 @@ from collections.abc import Mapping
 from mapreduce.reports.traces.stack_times import PARTS, Frame, StackTimes, hot_frame
 from mapreduce.reports.traces.trace import HotLine, Profile, SampledStack
 
-__all__ = ["profile_of"]
-
 
 def profile_of(stages: Mapping[int, StackTimes]) -> Profile:
     """Return the profile of some stages, given by their indexes."""

@@ -18,8 +18,6 @@ from mapreduce.reports.traces.live import Live, unpack_live
 from mapreduce.reports.traces.run_summary import tallies_of
 from mapreduce.system.masks import Mask
 
-__all__ = ["redacted", "with_masked_keys"]
-
 
 def redacted(parts: Parts, mask: Mask) -> Parts:
     """Return a trace in which no text has anything that the mask hides."""

@@ -24,8 +24,6 @@ from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.stack_times import StackTimes
 from mapreduce.reports.traces.trace import AttemptRecord, AttemptState, Leadership, StageTrace
 
-__all__ = ["Replay"]
-
 PEER_LOST = "its peer died or stopped answering"
 OUTPUT_LOST = "its output was lost, so the task ran again"
 MAX_DELAY_S = 1.0  # of a report; a larger difference between offsets means that a clock was set

@@ -17,8 +17,6 @@ import _thread
 import gc
 from collections.abc import Callable
 
-__all__ = ["in_round", "repeat"]
-
 in_round = _thread.RLock()  # type: ignore[attr-defined,unused-ignore]
 """Held during a round of any thread."""
 

@@ -22,26 +22,6 @@ from mapreduce.plan import FAILED_CALLS_COUNTER
 if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import JobSummary
 
-__all__ = [
-    "COMMANDS_DONE",
-    "COMMANDS_FAILED",
-    "EQUAL_PREFIX",
-    "FAILED_COMMANDS",
-    "FAILURES",
-    "MAX_TALLIES",
-    "REPLACED",
-    "SAFE_PREFIX",
-    "SCRIPT_FAILED",
-    "UNPUBLISHED",
-    "UNPUBLISHED_PREFIX",
-    "RunSummary",
-    "count_lines",
-    "run_summary",
-    "shown_state",
-    "summed_tallies",
-    "tallies_of",
-    "users_counters",
-]
 
 SCRIPT_FAILED = "SCRIPT_FAILED"
 COMMANDS_FAILED = "COMMANDS_FAILED"

@@ -36,8 +36,6 @@ from mapreduce.reports.traces.stack_parts import stack_of
 from mapreduce.reports.traces.stack_readers import reader_of_this_thread
 from mapreduce.reports.traces.stack_times import Stack, StackTimes
 
-__all__ = ["SWITCH", "Sampler", "add_from_copy", "own_threads", "sample_copy", "sampler", "stop_sampler"]
-
 SWITCH = "RINGREDUCE_SAMPLING"
 REPORT_INTERVAL_S = 0.5
 STACK_BYTES = 512 << 10  # of each thread; it counts towards the task's memory limit

@@ -8,8 +8,6 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-__all__ = ["MAX_SESSION_JOBS", "SessionJob", "session_job_in"]
-
 MAX_SESSION_JOBS = 200  # the history and the joined trace of a session have its last so many
 _NAME = re.compile(r"(.*) \[([0-9a-f]{8})\] #(\d{1,18}), ", re.DOTALL)
 

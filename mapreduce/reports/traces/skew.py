@@ -10,8 +10,6 @@ from collections.abc import Sequence
 
 from mapreduce.reports.traces.trace import HeavyKey, Skew
 
-__all__ = ["find_skew"]
-
 FACTOR = 2.0  # times the mean of the other partitions
 DOMINANT_SHARE = 0.2
 OUTLIER_SHARE = 0.1

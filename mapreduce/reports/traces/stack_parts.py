@@ -16,8 +16,6 @@ from mapreduce.reports.traces.stack_readers import CodeLocation
 from mapreduce.reports.traces.stack_times import Frame, Stack
 from mapreduce.system.our_files import MAPREDUCE_FOLDER
 
-__all__ = ["stack_of"]
-
 MAX_NAME_CHARS = 200
 OUTER_FRAMES = 8
 INNER_FRAMES = 20

@@ -25,17 +25,6 @@ from typing import Any
 
 from mapreduce.reports.traces.rounds import repeat
 
-__all__ = [
-    "CodeLocation",
-    "NativeReader",
-    "PythonReader",
-    "Sample",
-    "line_at",
-    "location_of",
-    "reader_of_this_thread",
-    "walk",
-]
-
 CodeLocation = tuple[str, int, str]
 """File, line, function."""
 Sample = tuple[tuple[CodeLocation, ...], float, float]

@@ -12,8 +12,6 @@ from typing import Final
 
 import msgpack
 
-__all__ = ["MAX_PACKED_BYTES", "PARTS", "Frame", "Stack", "StackTimes", "hot_frame"]
-
 PARTS: Final = ("user", "reading", "shuffle", "writing", "other")
 MAX_PACKED_BYTES: Final = 32 << 10
 MAX_STACKS: Final = 2_000

@@ -20,8 +20,6 @@ from msgspec import Struct
 from mapreduce.reports.traces.trace import AttemptRecord
 from mapreduce.system.plain_text import seconds_text
 
-__all__ = ["Limit", "limit_of"]
-
 LEAST_S = 1.0
 TAIL_SHARE = 0.25  # of the stage's time
 SENDING_SHARE = 0.6

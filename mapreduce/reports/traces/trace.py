@@ -13,25 +13,6 @@ from msgspec import Struct, field
 
 from mapreduce.reports.traces.run_summary import run_summary
 
-__all__ = [
-    "AttemptRecord",
-    "AttemptState",
-    "HeavyKey",
-    "HotLine",
-    "JobSummary",
-    "JobTrace",
-    "Leadership",
-    "LogLine",
-    "PeerCalls",
-    "Profile",
-    "Quantiles",
-    "SampledStack",
-    "ShuffleMatrix",
-    "Skew",
-    "StageTrace",
-    "TraceEvent",
-]
-
 AttemptState = Literal["queued", "running", "finished", "committed", "divided", "failed", "lost", "cancelled"]
 """finished: waits for its commit; lost: its peer died or fell silent; cancelled: no longer needed;
 divided: it has done some rows, whose results the task's last attempt takes."""

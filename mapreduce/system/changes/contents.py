@@ -23,17 +23,6 @@ from mapreduce.errors import InputError
 from mapreduce.system.changes.locks import keeping_locks, keeping_locks_of_all
 from mapreduce.system.machine import reuse_large_buffers
 
-__all__ = [
-    "FileChanged",
-    "FileContent",
-    "describe",
-    "digest_here",
-    "fresh_status",
-    "read_fast_digest",
-    "read_parts",
-    "read_range",
-]
-
 CHUNK_BYTES = 1 << 20
 CHECKSUM_BYTES = 8
 

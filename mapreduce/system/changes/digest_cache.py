@@ -32,8 +32,6 @@ from mapreduce.system.changes.stamps import Stamp, await_tick, has_exact_times, 
 from mapreduce.system.mount_table import ALWAYS_CURRENT, mount_of
 from mapreduce.system.optional_files import cache_directory
 
-__all__ = ["Status", "contents_of", "fast_digest", "forget_digests", "known_contents", "small_digests"]
-
 SMALL_BYTES = 1 << 20  # xxh3 has read such a file before the database is open
 MAX_ROWS = 1_000_000  # the oldest go first
 ROWS_PER_WRITE = 10_000

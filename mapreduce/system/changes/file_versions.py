@@ -10,8 +10,6 @@ from contextlib import suppress
 
 from mapreduce.system.changes.stamps import Stamp, await_tick, is_old, is_settled, stamp_of
 
-__all__ = ["FileVersion"]
-
 QUICKLY_READ_BYTES = 1 << 20  # reading it takes less time than waiting for a tick
 
 

@@ -11,8 +11,6 @@ from hashlib import sha256
 
 from xxhash import xxh3_128
 
-__all__ = ["GrowingHash"]
-
 LEAST_PIECE_BYTES = 64 << 10
 MAX_STATES = 16_384  # then all are forgotten
 

@@ -17,8 +17,6 @@ from io import FileIO
 from mapreduce.system.changes.stamps import Stamp, has_exact_times, is_old, is_recent
 from mapreduce.system.mount_table import ALWAYS_CURRENT, mount_of
 
-__all__ = ["read_once"]
-
 MAX_FILES = 20_000
 MAX_BYTES = 32 << 20  # further files are read each time
 

@@ -34,18 +34,6 @@ from typing import Any, TypeVar, cast
 
 from mapreduce.system.optional_files import names_in
 
-__all__ = [
-    "declare_no_locks",
-    "descriptors_of",
-    "end_helpers",
-    "is_own_file",
-    "keeping_locks",
-    "keeping_locks_of_all",
-    "open_inodes",
-    "own_folders",
-    "program_waits",
-]
-
 Result = TypeVar("Result")
 Step = TypeVar("Step")
 _Inode = tuple[int, int]  # with its device

@@ -33,17 +33,6 @@ import os
 import time
 from typing import NamedTuple
 
-__all__ = [
-    "MISSING",
-    "Stamp",
-    "await_tick",
-    "has_exact_times",
-    "is_old",
-    "is_recent",
-    "is_settled",
-    "stamp_of",
-]
-
 SECOND_NS = 10**9
 TICK_NS = 20_000_000  # two ticks of a kernel at 100 Hz
 WHOLE_SECONDS_TICK_NS = 2 * SECOND_NS  # of FAT

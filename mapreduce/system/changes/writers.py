@@ -25,8 +25,6 @@ from contextlib import suppress
 from mapreduce.system.changes.locks import descriptors_of, keeping_locks_of_all, open_inodes
 from mapreduce.system.mount_table import mount_of
 
-__all__ = ["has_no_writer", "is_open_for_writing", "quick_answers"]
-
 _NEED_DELEGATION = ("nfs", "cifs", "smb")
 
 _refusals_count: dict[int, bool] = {}  # by device

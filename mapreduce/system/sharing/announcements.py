@@ -19,8 +19,6 @@ from mapreduce.system.sharing.worker_files import NOTES
 if TYPE_CHECKING:
     from mapreduce.system.sharing.watcher import PathStatus
 
-__all__ = ["Announcements"]
-
 
 class Announcements:
     """The announcements in one folder.  They are dropped until a kept task listens."""

@@ -23,8 +23,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass
 
-__all__ = ["NO_FILE", "CommandFiles", "stamp_of"]
-
 NO_FILE = "none"  # the stamp of a missing path
 
 Call = tuple[int, int]

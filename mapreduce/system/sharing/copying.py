@@ -12,8 +12,6 @@ from typing import NamedTuple
 
 from mapreduce.system.changes.growing_hash import GrowingHash
 
-__all__ = ["Content", "append_to", "copy_to_new", "digest_of", "first_line_of", "overwrite"]
-
 PIECE_BYTES = 4 << 20
 HASHED_BYTES = 256 << 10  # such a piece stays in the processor's cache
 

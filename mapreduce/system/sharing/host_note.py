@@ -10,8 +10,6 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-__all__ = ["HostNote"]
-
 _FILE = os.path.join(os.pardir, "host.json")
 
 

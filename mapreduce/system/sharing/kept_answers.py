@@ -24,8 +24,6 @@ from mapreduce.system.sharing.paths import split_names
 from mapreduce.system.sharing.readonly_paths import both_paths
 from mapreduce.system.whole_files import read_bytes, renamed, write_bytes
 
-__all__ = ["is_kept", "keep", "with_paths"]
-
 _TABLE = "python"  # its settings replace those above the tables
 
 

@@ -18,8 +18,6 @@ from mapreduce.system.next_command import advised_by
 from mapreduce.system.sharing.paths import SharedPaths, is_below
 from mapreduce.system.sharing.share_errors import Failures
 
-__all__ = ["LazyShare", "Progress", "Share", "ShareTicket", "check_action", "current_share", "planning_with"]
-
 
 class ShareTicket(NamedTuple):
     """Names the folder in which work runs, and the generation that it must have reached.

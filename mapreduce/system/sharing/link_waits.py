@@ -6,8 +6,6 @@ from collections.abc import Callable
 
 from mapreduce.system.plain_text import size_text
 
-__all__ = ["link_waits", "waits_text"]
-
 # For each share whose workers wait: how many do, and what tells the bytes that it has sent.
 link_waits: dict[object, tuple[int, Callable[[], int]]] = {}
 

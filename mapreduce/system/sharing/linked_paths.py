@@ -19,8 +19,6 @@ from typing import Any
 from mapreduce.system.like_built_in import LikeBuiltIn
 from mapreduce.system.sharing.paths import relative_to
 
-__all__ = ["hiding_links"]
-
 # The functions that do not follow a link at the end of a path, and how many paths each takes.
 _PATH_COUNTS = {"lstat": 1, "mkdir": 1, "remove": 1, "rename": 2, "replace": 2, "rmdir": 1, "unlink": 1}
 

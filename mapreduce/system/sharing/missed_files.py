@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import os
 
-__all__ = ["is_made_by_peers", "made_by_peers"]
-
 # For each open share, the absolute paths that no pattern takes and that tasks have made. A task that looks
 # for its output before it writes it has missed nothing.
 made_by_peers: dict[str, set[str]] = {}

@@ -9,8 +9,6 @@ import os
 from pathlib import Path
 from typing import NamedTuple
 
-__all__ = ["MountNote"]
-
 _FILE = os.path.join(os.pardir, "mounts")
 
 

@@ -32,8 +32,6 @@ from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
-__all__ = ["MountRefused", "bind", "enter_own_namespace", "join_namespace", "mount_fuse", "show_at"]
-
 _CLONE_NEWNS = 0x20000
 _CLONE_NEWUSER = 0x10000000
 _MS_RDONLY = 0x1

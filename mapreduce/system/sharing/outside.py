@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import os
 
-__all__ = ["alias_of", "is_system_folder", "is_temporary_folder", "split_at_wildcard"]
-
 # All below these belongs to the system, unless it is below one of `_OF_USERS`.
 _SYSTEM_TREES = (
     *("/bin", "/boot", "/dev", "/etc", "/lib", "/lib32", "/lib64", "/libx32", "/nix", "/proc", "/run"),

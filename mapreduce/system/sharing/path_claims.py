@@ -27,8 +27,6 @@ from typing import NamedTuple
 from mapreduce.system.sharing.command_files import CommandFiles
 from mapreduce.system.sharing.worker_files import NOTES
 
-__all__ = ["NO_CALL", "Act", "Claim", "Claims", "claim"]
-
 NO_CALL = (-1, -1)
 LOCK_TRIES = 1_000  # a worker that is stopped in the middle of a claim must not stop the peer
 LOCK_PAUSE_S = 0.001

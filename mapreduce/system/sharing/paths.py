@@ -29,22 +29,6 @@ from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.sharing.outside import alias_of, is_system_folder, split_at_wildcard
 from mapreduce.system.sharing.patterns import is_machines_own, matches, may_match_below, names_key_file
 
-__all__ = [
-    "SharedPaths",
-    "configured_names",
-    "configured_paths",
-    "how_to_share",
-    "is_below",
-    "is_bytecode",
-    "join_pattern",
-    "outermost",
-    "relative_to",
-    "shared_paths",
-    "split_names",
-    "split_pattern",
-    "with_parents",
-]
-
 VARIABLE = "RINGREDUCE_SHARE"
 _AFTER_BASE = "//"  # no normalised path has this
 

@@ -21,20 +21,6 @@ from fnmatch import fnmatchcase
 
 from mapreduce.system.key_files import KEY_ENDINGS, is_key_name
 
-__all__ = [
-    "FINDERS_FILE",
-    "is_machines_own",
-    "is_marker",
-    "is_of_tool",
-    "is_usual_name",
-    "matches",
-    "may_be_data",
-    "may_be_needed",
-    "may_match_below",
-    "names_key_file",
-    "up_to_hidden",
-]
-
 FINDERS_FILE = ".DS_Store"
 _ONLY_BY_NAME = ("__pycache__", "keys.json")  # the second may hold a ring's keys
 _NEVER_NEEDED = (FINDERS_FILE, ".*_cache", ".ringreduce*", "__pycache__")

@@ -20,18 +20,6 @@ from mapreduce.system.changes.locks import keeping_locks, keeping_locks_of_all
 from mapreduce.system.changes.stamps import Stamp, await_tick, is_recent
 from mapreduce.system.changes.writers import has_no_writer, is_open_for_writing
 
-__all__ = [
-    "GONE",
-    "PASS_FLAGS",
-    "NameStatus",
-    "Range",
-    "RangeContent",
-    "Steps",
-    "names_at",
-    "read_ranges",
-    "statuses_at",
-]
-
 GONE = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 # With `O_PATH`, a folder need not be readable to be passed.
 PASS_FLAGS = getattr(os, "O_PATH", os.O_RDONLY) | os.O_DIRECTORY | os.O_NOFOLLOW

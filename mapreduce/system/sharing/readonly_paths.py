@@ -25,15 +25,6 @@ from mapreduce.system.sharing.paths import (
     split_pattern,
 )
 
-__all__ = [
-    "all_as_shared",
-    "both_paths",
-    "configured_readonly",
-    "how_to_read",
-    "readonly_paths",
-    "with_readonly",
-]
-
 
 def readonly_paths(given: object, source: str = "readonly", project: str = "") -> SharedPaths:
     """Check a path or several, as `shared_paths` does.

@@ -44,8 +44,6 @@ from mapreduce.system.sharing.paths import (
 from mapreduce.system.sharing.patterns import matches
 from mapreduce.system.sharing.worker_files import NOTES, is_workers_folder, mark_file, mark_folder
 
-__all__ = ["FolderView", "mounted_view", "present_view", "vital_names"]
-
 MAX_EXEMPT_ENTRIES = 2_000  # of one ancestor, besides those that the worker needs; each is a mount
 _OUR_PACKAGES = ("mapreduce", "membership", "p2p", "ringreduce")
 _OF_HOME = ("~/.cache", "~/.config", "~/.local")

@@ -39,16 +39,6 @@ from mapreduce.system.sharing.paths import how_to_share, is_below, relative_to
 from mapreduce.system.sharing.patterns import is_usual_name, up_to_hidden
 from mapreduce.system.sharing.readonly_paths import how_to_read
 
-__all__ = [
-    "advice_for",
-    "is_temporary",
-    "is_too_wide",
-    "options_for",
-    "script_folders",
-    "temporary_folders",
-    "with_large_as_readonly",
-]
-
 MAX_PLACES = 20
 MANY_BRANCHES = 3
 MANY_FILES = 3

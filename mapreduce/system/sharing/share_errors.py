@@ -22,8 +22,6 @@ from mapreduce.system.next_command import Options, ending_with, without_ring
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import plain_lines
 
-__all__ = ["Failures", "of_process"]
-
 MAX_SHOWN = 10
 
 _unanswered: set[Failures] = set()

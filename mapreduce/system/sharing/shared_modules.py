@@ -22,8 +22,6 @@ from types import ModuleType
 
 from mapreduce.system.difference_rule import Difference, report
 
-__all__ = ["JobFilesFirst", "importing_from"]
-
 
 @contextmanager
 def importing_from(folder: str) -> Iterator[None]:

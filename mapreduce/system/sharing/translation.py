@@ -10,8 +10,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-__all__ = ["as_on_client", "for_unpickling", "stand_ins", "to_client"]
-
 # By class of path: what the unpickler calls instead, and what gives the client's form of an object.
 stand_ins: dict[type, type] = {}
 to_client: dict[type, Callable[[Any], Any]] = {}

@@ -8,16 +8,6 @@ from __future__ import annotations
 import os
 import re
 
-__all__ = [
-    "MOUNT_POINT",
-    "NOTES",
-    "is_workers_file",
-    "is_workers_folder",
-    "leads_into_share",
-    "mark_file",
-    "mark_folder",
-]
-
 MOUNT_POINT = ".ringreduce-mount-point"  # marks a folder that a peer has made only to mount on it
 NOTES = os.path.join(os.pardir, "workers")  # beside the folder, since tasks may list that
 _IN_SHARE = re.compile(r"/share-[0-9a-f]+/files(/|$)")

@@ -41,8 +41,6 @@ from mapreduce.system.sharing.same_path import FolderView
 from mapreduce.system.sharing.shared_modules import JobFilesFirst, importing_from
 from mapreduce.system.sharing.worker_files import NOTES, mark_file, mark_folder
 
-__all__ = ["WorkingFolder"]
-
 MAX_NESTING = 6  # of the lists and dictionaries that are searched for paths
 
 

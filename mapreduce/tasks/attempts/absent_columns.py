@@ -16,8 +16,6 @@ from mapreduce.records.columns.arrays import table_of
 from mapreduce.records.columns.shuffle import CONTINUED, TableOutput
 from mapreduce.steps.operations import check_absent
 
-__all__ = ["announce_absent", "without_notes"]
-
 _ABSENT = "#absent."
 _PRESENT = "#present."  # the error lists these columns
 

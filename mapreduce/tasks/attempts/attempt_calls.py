@@ -28,8 +28,6 @@ from mapreduce.tasks.common.orders import MapOrder, ReduceOrder, SampleOrder, Ta
 from mapreduce.tasks.division.forcing import forcing
 from mapreduce.tasks.division.task_functions import calls_of
 
-__all__ = ["AttemptCalls", "ParentLink"]
-
 UNSIZED_ROWS = 4096  # at most, in a batch without a size
 SLOW_TASK_S = 0.1  # a shorter one may only have imported its reader
 

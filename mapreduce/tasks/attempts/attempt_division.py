@@ -57,8 +57,6 @@ from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 from mapreduce.tasks.noticing.notices import WARNING, Notice
 from mapreduce.tasks.noticing.surroundings import take_notices
 
-__all__ = ["AttemptDivision"]
-
 # Quick tasks lose this much to their tapes: all of a stage together, and each for a byte of its input.
 STAGE_ALLOWANCE_S = 0.005
 BYTE_ALLOWANCE_S = 2e-10

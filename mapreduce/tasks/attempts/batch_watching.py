@@ -14,8 +14,6 @@ from mapreduce.reports.traces.live import Live
 from mapreduce.reports.traces.sampler import sampler
 from mapreduce.tasks.common.orders import CallOrder, CallReport, TaskError, TaskProgress
 
-__all__ = ["batch_watch"]
-
 MEMORY_EVERY_S = 0.05  # reading it takes longer than a quick call
 
 

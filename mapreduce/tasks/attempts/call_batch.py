@@ -22,8 +22,6 @@ from mapreduce.tasks.common.orders import CallOrder, CallReport, StepSetup, Task
 from mapreduce.tasks.common.worker_numbers import ASK_FOR_NUMBER, asked_number
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 
-__all__ = ["end_calls", "end_task_of_calls", "run_batch"]
-
 
 class CallServer(Protocol):
     """The mapper of an executor's program."""

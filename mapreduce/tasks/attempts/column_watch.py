@@ -12,16 +12,6 @@ from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 from typing import Any
 
-__all__ = [
-    "ColumnWatch",
-    "SeenColumns",
-    "add_seen_columns",
-    "forget_watches",
-    "missing_column_notices",
-    "seen_columns",
-    "watch_of",
-]
-
 # Rows whose keys are data could have any number of names.
 MAX_NAMES = 1_000
 

@@ -27,8 +27,6 @@ from mapreduce.tasks.attempts.row_attempt import rows_among
 from mapreduce.tasks.child.task_files import TaskFiles
 from mapreduce.tasks.common.orders import StepSetup
 
-__all__ = ["combined_states", "passed_states"]
-
 # Small, since the reducer holds its own rows meanwhile. Fixed, since the bytes of the part decide the
 # partitions of the aggregate, which must not follow from a machine's memory.
 HELD_BYTES = 16 << 20

@@ -17,8 +17,6 @@ from mapreduce.records.inputs.names import codec_of, shown
 from mapreduce.records.readers.bad_records import BadRecords
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["damage_check", "explained"]
-
 # A failed job waits for a search of so many uncompressed bytes.
 SEARCHED_BYTES = 128 << 20
 

@@ -23,16 +23,6 @@ from mapreduce.records.values.memory_sizes import next_chunk
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.attempts.user_results import is_pair
 
-__all__ = [
-    "as_pairs",
-    "cuts_for_pieces",
-    "in_pieces",
-    "watched",
-    "write_by_key",
-    "write_evenly",
-    "write_in_pieces",
-]
-
 # A part with more rows has enough blocks to be cut between them.
 FEW_ROWS = 1 << 16
 _NEVER_PAIRS = frozenset({str, bytes, int, float, dict})

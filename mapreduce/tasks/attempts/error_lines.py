@@ -13,8 +13,6 @@ from typing import Any
 from mapreduce.system.own_secrets import hidden
 from mapreduce.system.plain_text import plain
 
-__all__ = ["error_line", "one_line", "quietly"]
-
 # Of an exception that quotes half of its input, so much is shown.
 MAX_MESSAGE_CHARS = 500
 MAX_NAME_CHARS = 100

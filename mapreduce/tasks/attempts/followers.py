@@ -14,8 +14,6 @@ from typing import Any, BinaryIO
 from mapreduce.records.outputs.part_writing import write_encoded
 from mapreduce.records.outputs.styles import PARQUET, style_of
 
-__all__ = ["write_as_tables"]
-
 
 def write_as_tables(
     rows: Iterator[Any], file: BinaryIO, out_format: str, *, keeps_dtypes: bool, held_bytes: int

@@ -14,8 +14,6 @@ from typing import Any, TypeVar
 
 from mapreduce.records.values.keys import Pair
 
-__all__ = ["Groups", "loop_of", "only_adds", "with_loop"]
-
 F = TypeVar("F", bound=Callable[..., object])
 Groups = Iterable[tuple[Any, Iterable[Any]]]
 

@@ -17,8 +17,6 @@ from typing import NamedTuple
 
 from mapreduce.reports.traces.live import Live
 
-__all__ = ["IdleAdvice", "Wholeness"]
-
 AFTER_S = 10.0
 MUCH_LEFT_S = 5.0
 LEAST_ROW_S = 2e-5

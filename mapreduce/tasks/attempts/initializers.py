@@ -15,8 +15,6 @@ from weakref import WeakSet
 from mapreduce.planned import PlannedJob
 from mapreduce.tasks.drawing.global_generators import seeding_for_job
 
-__all__ = ["initialize"]
-
 _finished: WeakSet[Callable[[], object]] = WeakSet()
 
 

@@ -30,8 +30,6 @@ from mapreduce.steps.plain import JoinForm
 from mapreduce.tasks.attempts.row_attempt import MappedBatch, PlainAttempt, rows_of_side
 from mapreduce.tasks.common.orders import MapOrder
 
-__all__ = ["JoinAttempt"]
-
 
 class JoinAttempt(PlainAttempt):
     """Takes the arguments of `Attempt`."""

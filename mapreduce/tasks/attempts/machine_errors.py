@@ -8,8 +8,6 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["machine_error_in"]
-
 _OF_SYSTEM = (
     "MemoryError|out of memory|cannot allocate|memory exhausted|bad_alloc"
     # A thread's stack counts against a task's memory. The second is how libzmq aborts.

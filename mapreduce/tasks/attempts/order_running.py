@@ -51,8 +51,6 @@ from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 from mapreduce.tasks.state.task_watch import task_watch
 from mapreduce.tasks.temporary.listing import temporary_files
 
-__all__ = ["Recording", "run_order"]
-
 LOST_STATE = (
     "; each attempt began in a new worker, since the function changes `{}`; if no row needs earlier ones, "
     "pass divisible=True, and the worker keeps it"

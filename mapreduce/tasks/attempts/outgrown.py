@@ -17,8 +17,6 @@ from mapreduce.planned import PlannedStep
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.common.orders import ReduceOrder, StepSetup
 
-__all__ = ["idle_slots_warning", "warn_if_outgrown"]
-
 # A shuffle that is somewhat larger than its input is usual, and more parts would gain little.
 OUTGROWN_BYTES = 4 * BYTES_PER_PARTITION
 

@@ -15,8 +15,6 @@ from mapreduce.tasks.attempts.user_results import refuse_pairs
 from mapreduce.tasks.division.call_counters import added_since
 from mapreduce.tasks.drawing.running_seeds import drawing_for_setup
 
-__all__ = ["run_setup"]
-
 
 class _LastRun:
     """The counters before and after the step's latest `setup` in this process, which `instance_of` keeps."""

@@ -9,8 +9,6 @@ from mapreduce.errors import InputError
 from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.records.values.keys import Pair, normal_key
 
-__all__ = ["Skipped", "lenient_results"]
-
 
 class Skipped:
     """The result of a record that cannot be read or mapped. Only its error's name and text are pickled."""

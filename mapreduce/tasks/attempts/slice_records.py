@@ -21,8 +21,6 @@ from mapreduce.records.readers.border_digests import check_border
 from mapreduce.slices import Slice
 from mapreduce.tasks.attempts.unstorable_results import check_output, pickle_and_copy
 
-__all__ = ["numbered_rows", "packed", "sliced_batches", "unpacked", "whole_batches"]
-
 BATCH_BYTES = 64 << 10
 
 

@@ -33,8 +33,6 @@ from mapreduce.steps.plain_summaries import AggregateForm, SummaryForm
 from mapreduce.tasks.attempts.combined_rows import passed_states
 from mapreduce.tasks.attempts.row_attempt import MappedBatch, PlainAttempt, rows_among
 
-__all__ = ["SummaryAttempt"]
-
 
 class _DatasetMapper(Protocol):
     """What is read here of `mapreduce.interfaces.datasets.chains.Chain`."""

@@ -21,8 +21,6 @@ from mapreduce.records.values.keys import Pair
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = ["Scale"]
-
 
 class Scale:
     """Adds up one attempt's rows, until they are too heavy for one partition of a step with this width."""

@@ -38,7 +38,6 @@ from mapreduce.tasks.noticing.surroundings import hint
 if TYPE_CHECKING:
     from mapreduce.tasks.attempts.attempt import Attempt
 
-__all__ = ["NoTerminal", "describe", "is_of_debugger", "no_debugger"]
 
 MAX_LINE_CHARS = 1000
 # Our own messages name files and remedies, and are longer.

@@ -20,8 +20,6 @@ from mapreduce.reports.traces.live import Live
 from mapreduce.tasks.attempts.idle_advice import IN_ONE_ROW, LEAST_ROW_S, Wholeness
 from mapreduce.tasks.division.whole_reasons import undeclared
 
-__all__ = ["UnsavedAdvice"]
-
 MUCH_WORK_S = 60.0
 FORBIDDEN = (
     "divisible=False keeps them whole; if their function needs no earlier rows and may run many times at "

@@ -14,10 +14,9 @@ from mapreduce.concurrency import dataset_stages
 from mapreduce.errors import BadValue, Cause
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records import compiled
-from mapreduce.records.values.keeping import ATOMS, kept_pairs, kept_table_row, refused_value
+from mapreduce.records.values.keeping import kept_pairs, kept_table_row, refused_value
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.records.values.pickled import pickle_of, reopened
-
-__all__ = ["check_output", "of_function", "pickle_and_copy"]
 
 
 def pickle_and_copy(value: object) -> tuple[bytes, object]:

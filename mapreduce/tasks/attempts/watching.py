@@ -29,7 +29,6 @@ from mapreduce.tasks.ranges.guards import readable_counters
 if TYPE_CHECKING:
     from mapreduce.tasks.attempts.attempt_division import AttemptDivision
 
-__all__ = ["AttemptWatch", "taken_input"]
 
 PATIENCE = 2.0  # times the longest pause between two advances
 FIRST_RECORD_S = 120.0  # for the setup and for the first record or batch, when no pace is known yet

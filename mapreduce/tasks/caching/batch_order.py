@@ -17,8 +17,6 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from pathlib import PurePath
 
-__all__ = ["Unrelated", "is_reordered"]
-
 MAX_PARTS = 32  # of one container
 MAX_DEPTH = 2
 MAX_UNRELATED = 10_000

@@ -9,8 +9,6 @@ from typing import ClassVar
 from mapreduce.fallback_counts import COMPUTED_PREFIX, REUSED_PREFIX
 from mapreduce.tasks.caching.change_rules import Rules
 
-__all__ = ["EDIT_DIGITS", "EDIT_TEXT", "FAIL", "WAIT", "Cached", "Setting"]
-
 EDIT_DIGITS = 6
 _DIGITS = f"[0-9a-f]{{{EDIT_DIGITS}}}"
 EDIT_TEXT = re.compile(rf"{_DIGITS}(-{_DIGITS})*(\+{_DIGITS})?")

@@ -62,8 +62,6 @@ from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.ranges.guards import add_to_counter
 
-__all__ = ["CachedCalls", "Lookup"]
-
 T = TypeVar("T")
 _MISSING: Any = object()
 MAX_NOTED_READS = 1_000  # once a version has so many, the files that its calls read belong to their rows

@@ -36,8 +36,6 @@ from mapreduce.tasks.caching.client_paths import ClientPaths
 from mapreduce.tasks.caching.named_by_rows import is_named_by, texts_in
 from mapreduce.tasks.noticing import hooks
 
-__all__ = ["CallFiles", "RowInFlight", "described", "has_program", "stamp_of"]
-
 MAX_ROW_FILES = 1_000
 MAX_REMEMBERED = 1_000  # files of earlier rows
 

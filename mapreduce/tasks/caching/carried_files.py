@@ -12,19 +12,6 @@ from typing import NamedTuple
 
 from mapreduce.tasks.caching.reads import without_tags
 
-__all__ = [
-    "LEFT",
-    "NAMED",
-    "NO_FILES",
-    "OUTPUT",
-    "PROGRAM",
-    "USED",
-    "RowFile",
-    "files_of",
-    "with_files",
-    "with_other_files",
-]
-
 # The roles.
 USED = "used"  # the call has opened it, or has looked for it
 NAMED = "named"  # a text of the row is its path, so compiled code may have read it

@@ -9,17 +9,6 @@ import json
 from collections.abc import Iterable
 from posixpath import dirname, isabs, join, normpath, relpath
 
-__all__ = [
-    "COUNTDOWN_S",
-    "KEEP",
-    "MANY_RESULTS",
-    "REDO",
-    "Rules",
-    "both_ways_on",
-    "rule_for_path",
-    "with_other_spellings",
-]
-
 KEEP = "keep"  # its changes never count
 REDO = "redo"  # they are paid for without asking
 

@@ -14,8 +14,6 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.sharing.paths import SharedPaths, is_below
 from mapreduce.tasks.child.shared_folder import current_folder
 
-__all__ = ["ClientPaths", "is_shared"]
-
 
 def is_shared(shared: SharedPaths | None, name: str) -> bool:
     """Whether peers get a file, or at least a part of a folder."""

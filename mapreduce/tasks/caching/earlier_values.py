@@ -12,8 +12,6 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 from zoneinfo import ZoneInfo
 
-__all__ = ["REMEDY", "WHAT", "as_earlier"]
-
 WHAT = "times keep their nanoseconds and zones between steps"
 REMEDY = "drop those in a map before the function, with to_pydatetime() or timezone(time.utcoffset())"
 

@@ -22,8 +22,6 @@ from mapreduce.tasks.calls.tries import Tried
 if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls, Lookup
 
-__all__ = ["Halving"]
-
 
 class Halving:
     """The parts of one batch."""

@@ -35,8 +35,6 @@ from mapreduce.tasks.caching.result_tables import (
 )
 from mapreduce.tasks.caching.work_locks import work_lock
 
-__all__ = ["DAMAGED", "LocalCaches", "folder_name", "grouped", "has_room", "version_of_log", "write_tables"]
-
 DAMAGED = ".damaged"
 MAX_OPEN_LOGS = 100
 

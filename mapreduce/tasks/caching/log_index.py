@@ -16,8 +16,6 @@ from collections.abc import Collection, Iterator
 from mapreduce.tasks.caching.result_entries import Entry
 from mapreduce.tasks.caching.result_logs import LogReader, entry_at
 
-__all__ = ["LogIndex"]
-
 BUCKETS = 1 << 12
 MAX_HELD_FRAMES = 700_000  # they take about 16 MiB
 

@@ -12,8 +12,6 @@ from itertools import islice
 from pathlib import PurePath
 from posixpath import basename, dirname, normpath
 
-__all__ = ["is_named_by", "names_in", "naming_texts", "texts_in"]
-
 MAX_VALUES = 64  # of one row, the outermost first
 MAX_PATH_CHARS = 4096
 

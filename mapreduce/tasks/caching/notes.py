@@ -12,29 +12,6 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 
-__all__ = [
-    "ACCEPTED",
-    "CODE",
-    "COLUMNS",
-    "FAILED",
-    "FINISHED",
-    "FULL_RUN",
-    "METHOD",
-    "NEW_ROWS",
-    "OPENED_BY",
-    "PREVIEW",
-    "READ",
-    "REDONE",
-    "SAMPLE",
-    "SIDE_FILE",
-    "STORED_BY",
-    "TYPE",
-    "USED_BY",
-    "is_note",
-    "note",
-    "noted",
-]
-
 # The kinds of notes that tasks store, and the texts in each.
 ACCEPTED = "accepted"  # in hex, the earlier versions that a text of `ignore_edits` has named
 CODE = "code"  # if the version is not the digest of its code: that in hex, and the names that have changed

@@ -37,8 +37,6 @@ from mapreduce.tasks.caching.result_entries import Entry
 from mapreduce.tasks.caching.result_store import Store
 from mapreduce.tasks.noticing.surroundings import note_lacked_program, note_lost
 
-__all__ = ["Checked", "FileChecks", "folders_to_name"]
-
 MAX_FRUITLESS = 64  # After so many rows of an earlier release without a file, only a few more are searched.
 MAX_NAMED_FOLDERS = 3
 

@@ -16,8 +16,6 @@ from mapreduce.system import difference_rule
 from mapreduce.tasks.caching.notes import OPENED_BY, STORED_BY, USED_BY, noted
 from mapreduce.tasks.caching.result_entries import Stored
 
-__all__ = ["is_new_to", "knows", "others_of", "owners_to_spare", "this_project"]
-
 
 def this_project() -> str:
     """Return its folder on the user's machine; "" in a launched script, which has none."""

@@ -13,16 +13,6 @@ from mapreduce.system.changes.contents import read_range
 from mapreduce.system.changes.digest_cache import fast_digest
 from mapreduce.system.secret_names import ISSUED, MERE_KEY, SECRET_WORD
 
-__all__ = [
-    "PRESENT",
-    "SETTINGS_BYTES",
-    "is_secret",
-    "is_value_of_secret",
-    "state_of_file",
-    "state_of_settings",
-    "state_of_variable",
-]
-
 SETTINGS_BYTES = 32 << 10  # a larger file is not searched for keys, which takes 0.1 s for each MiB
 PRESENT = b"present"  # the state of a key, and of a folder
 

@@ -77,8 +77,6 @@ from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse
 from mapreduce.tasks.noticing.other_spellings import first_missing
 
-__all__ = ["CallReads", "ReadWatch", "setting_up", "watch_job"]
-
 MAX_CALL_FILES = 32  # Further files of a process's calls belong to their rows.
 MAX_NOTED = 200  # notes for each cache, of one kind
 MAX_NAMES = 10_000  # of paths and variables whose inspections are counted, for each cache

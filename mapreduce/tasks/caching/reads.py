@@ -19,27 +19,6 @@ from typing import NamedTuple
 
 from mapreduce.tasks.caching.notes import READ, note, noted
 
-__all__ = [
-    "DEFAULT",
-    "EARLIER_FILE",
-    "EDITED",
-    "FILE",
-    "LIBRARY",
-    "NEEDED",
-    "PEER",
-    "PROBED",
-    "USER",
-    "VARIABLE",
-    "WORD",
-    "WRITTEN",
-    "Read",
-    "has_tag",
-    "reads_in",
-    "trailer_of",
-    "without_tags",
-    "written_in",
-]
-
 # The kinds.
 VARIABLE = "variable"
 FILE = "path"

@@ -20,8 +20,6 @@ from mapreduce.tasks.caching.call_files import RowInFlight
 from mapreduce.tasks.caching.carried_files import USED
 from mapreduce.tasks.caching.named_by_rows import is_named_by, names_in, naming_texts
 
-__all__ = ["RememberedFiles"]
-
 MAX_NAMINGS = 1_000  # those that rows have had last stay
 MAX_FILES = 32  # of one naming
 MAX_NUMBERED = 200

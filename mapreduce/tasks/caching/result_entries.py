@@ -12,20 +12,6 @@ from xxhash import xxh3_128_digest
 from mapreduce.tasks.caching.notes import CODE, is_note, noted
 from mapreduce.tasks.caching.reads import has_tag
 
-__all__ = [
-    "INGREDIENTS_KEY",
-    "REPLACED",
-    "Entry",
-    "Stored",
-    "Summary",
-    "entries_of_notes",
-    "entry_of",
-    "fallen_entry",
-    "first_results",
-    "is_sound",
-    "summed",
-]
-
 
 class Entry(NamedTuple):
     """A result, bound by a checksum to a row's key, the function's version, and a time."""

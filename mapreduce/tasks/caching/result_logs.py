@@ -29,8 +29,6 @@ from mapreduce.system import durable
 from mapreduce.system.resting_threads import RestingThread
 from mapreduce.tasks.caching.result_entries import INGREDIENTS_KEY, REPLACED, Entry, Stored, Summary, is_sound
 
-__all__ = ["LOG", "LogReader", "LogWriter", "claimed", "entry_at", "make_folder", "summary_of_log"]
-
 LOG = ".1.log"  # the number is the format
 SYNC_AFTER_S = 20.0
 

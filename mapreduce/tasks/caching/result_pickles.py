@@ -23,8 +23,6 @@ from mapreduce.records.values.class_lookup import find
 from mapreduce.tasks.caching.stored_names import module_today
 from mapreduce.tasks.calls.exact_pickles import ExactPickler, _built, _set_state, limited_recursion
 
-__all__ = ["ResultPickles"]
-
 
 class ResultPickles:
     """Pickles and opens the results of one function. Both may raise whatever a user's class does.

@@ -31,7 +31,6 @@ from mapreduce.tasks.caching.result_entries import (
     INGREDIENTS_KEY,
     REPLACED,
     Entry,
-    Stored,
     Summary,
     entry_of,
     fallen_entry,
@@ -40,8 +39,6 @@ from mapreduce.tasks.caching.result_entries import (
 from mapreduce.tasks.caching.result_logs import LOG, LogWriter
 from mapreduce.tasks.caching.result_tables import TABLE, DamagedTable, Table, entries_of, version_in_name
 from mapreduce.tasks.noticing.hooks import unheard
-
-__all__ = ["CacheFull", "Caches", "Folders", "Store", "Stored", "Summary", "files_in", "folders_of"]
 
 MIN_FREE_BYTES = 16 << 20
 MAX_RESULT_BYTES = 900 << 20  # a row of SQLite has at most a billion

@@ -26,18 +26,6 @@ from mapreduce.system import durable
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.caching.result_entries import INGREDIENTS_KEY, Entry, Stored, Summary, is_sound
 
-__all__ = [
-    "TABLE",
-    "UNFINISHED",
-    "DamagedTable",
-    "Table",
-    "entries_of",
-    "summary_of_table",
-    "to_merge",
-    "version_in_name",
-    "write_table",
-]
-
 TABLE = ".1.table"  # the number is the format
 UNFINISHED = ".1.unfinished"
 

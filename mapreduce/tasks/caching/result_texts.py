@@ -12,8 +12,6 @@ from datetime import date, datetime, time
 from reprlib import Repr
 from typing import Any
 
-__all__ = ["text_of"]
-
 MAX_CHARS = 400
 _PICKLE_START = pickle.PROTO + bytes([5])
 _TIMES: dict[str, Any] = {"date": date, "datetime": datetime, "time": time}

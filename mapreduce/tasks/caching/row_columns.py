@@ -12,8 +12,6 @@ from collections.abc import Iterable, Iterator
 from mapreduce.records.readers.rows import FirstArray, LookedUpRow, Row
 from mapreduce.tasks.caching.notes import COLUMNS, TYPE, note, noted
 
-__all__ = ["Columns"]
-
 # Beyond these bounds, the names in rows are data rather than columns.
 MAX_LAYOUTS = 20
 MAX_COLUMNS = 300

@@ -26,8 +26,6 @@ from mapreduce.packing.user_code.code import MAIN, carried_module, job_module_na
 from mapreduce.records.readers.rows import FirstArray, LookedUpRow, Row
 from mapreduce.tasks.caching.stored_names import fields_as_stored, module_as_stored
 
-__all__ = ["KEY_BYTES", "row_key"]
-
 KEY_BYTES = 16
 
 _new_digest = blake2b(digest_size=KEY_BYTES).copy  # quicker than the constructor

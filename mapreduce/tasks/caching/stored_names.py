@@ -12,16 +12,6 @@ from __future__ import annotations
 from dataclasses import fields
 from typing import Any
 
-__all__ = [
-    "READER_FIELDS",
-    "STEP_FIELDS",
-    "STORED_DEFAULTS",
-    "STORED_NAMES",
-    "fields_as_stored",
-    "module_as_stored",
-    "module_today",
-]
-
 STORED_NAMES = {
     ("mapreduce.job", "Job"): "mapreduce.interfaces.jobs",
     ("mapreduce.job", "Step"): "mapreduce.job",

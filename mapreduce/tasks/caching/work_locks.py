@@ -18,8 +18,6 @@ from contextlib import ExitStack, contextmanager, suppress
 
 from mapreduce.system.whole_files import discard
 
-__all__ = ["work_lock"]
-
 _owners: dict[tuple[int, str], object] = {}  # by process id and path; a forked child has none of its parent's
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["CHECK_EVERY_S", "COST_FRACTION", "LONG_CALL_S", "SLOW_ROW_S", "VALUE_COST_S"]
-
 # What copying or taping a row or a result costs. It is not measured: one wait for a core would outweigh
 # thousands.
 VALUE_COST_S = 2.5e-6

@@ -32,7 +32,6 @@ from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 if TYPE_CHECKING:
     import asyncio
 
-__all__ = ["Loop", "Threads", "Try", "loop_of_process", "own_contexts", "running_keys", "threads_of_step"]
 
 # Stacks count against the memory limit, used or not. Together they get this fraction of it.
 STACKS_FRACTION = 0.25

@@ -11,8 +11,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.tries import FailedTry
     from mapreduce.tasks.common.call_marks import CallMark
 
-__all__ = ["CallSetup", "CallingAttempt", "TapeLoop"]
-
 
 class CallSetup(NamedTuple):
     """What an attempt knows before its first call.

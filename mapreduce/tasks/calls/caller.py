@@ -43,7 +43,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.window import Window
     from mapreduce.tasks.calls.witnesses import RowTrial, Witnesses
 
-__all__ = ["CANNOT_RESTORE", "HAS_YIELDED", "Caller"]
 
 DEFAULT_ATTEMPTS = 3
 # So many calls that have not proved slow are those of a quick function.

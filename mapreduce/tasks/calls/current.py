@@ -9,8 +9,6 @@ from mapreduce.context import task
 if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
 
-__all__ = ["current_caller"]
-
 
 def current_caller() -> Caller | None:
     """Return None outside an attempt."""

@@ -10,8 +10,6 @@ from math import inf
 
 from mapreduce.fallback_counts import MOST_ROWS, UNPROVEN_ROWS
 
-__all__ = ["Evidence"]
-
 MOST_BETWEEN_CHECKS = 1_000  # calls; an outage in a long run of bad rows must still show
 RECENT_S = 60.0
 

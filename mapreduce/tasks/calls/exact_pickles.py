@@ -21,18 +21,6 @@ from mapreduce.errors import BadValue
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.kinds import HELD, in_one_order
 
-__all__ = [
-    "MAX_DEPTH",
-    "SCALARS",
-    "ExactPickler",
-    "check_opens",
-    "dumped",
-    "limited_recursion",
-    "opened",
-    "pickle_of_row",
-    "plain_base",
-]
-
 SCALARS: frozenset[type] = frozenset({str, bytes, int, float, bool, type(None)})
 # Pickle recurses in C. A script that has raised the recursion limit would overflow the stack.
 MAX_DEPTH = 3_000

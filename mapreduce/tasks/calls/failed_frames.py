@@ -16,8 +16,6 @@ from traceback import walk_tb
 
 from mapreduce.system.own_secrets import note_secrets
 
-__all__ = ["clear_frames", "collect_cycles"]
-
 # A full collection takes long beside a large library. It may take so long at first, and this fraction of the
 # time later.
 ALLOWANCE_S = 0.5

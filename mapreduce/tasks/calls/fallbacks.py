@@ -25,7 +25,6 @@ if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
     from mapreduce.tasks.calls.caller import Caller
 
-__all__ = ["Fallback", "GivenUp", "warn_at_once"]
 
 # Until some row has worked, these are not worth a retry or a pause.
 _TYPOS = (AttributeError, LookupError, NameError, TypeError)

@@ -16,8 +16,6 @@ from mapreduce.fallback_counts import FELL_BACK
 from mapreduce.system.own_secrets import hidden
 from mapreduce.tasks.attempts.error_lines import error_line, one_line
 
-__all__ = ["list_fallen"]
-
 MAX_ROW_CHARS = 200
 
 

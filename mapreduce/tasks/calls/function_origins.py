@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-__all__ = ["DATASETS", "JOBS", "MRJOB", "STREAMING", "interface_of", "is_ours"]
-
 JOBS: Final = "jobs"
 DATASETS: Final = "datasets"
 MRJOB: Final = "mrjobs"

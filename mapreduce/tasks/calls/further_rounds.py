@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.held_calls import HeldCall
     from mapreduce.tasks.calls.tries import Tried
 
-__all__ = ["Rounds"]
 
 LATEST_ROWS = 10
 MARGIN = 3

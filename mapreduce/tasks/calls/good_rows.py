@@ -16,8 +16,6 @@ from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.ranges.guards import readable_counters
 
-__all__ = ["GOOD_ROWS", "GoodRow", "GoodRows", "leaving_nothing"]
-
 GOOD_ROWS = 3  # a process shares so many, and a check tries so many: one may have gone bad
 
 GoodRow = tuple[str | None, RowSnapshot]

@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.stash import Key
     from mapreduce.tasks.calls.tries import Tried
 
-__all__ = ["Held", "HeldCall"]
-
 
 @dataclass(eq=False, slots=True)
 class HeldCall:

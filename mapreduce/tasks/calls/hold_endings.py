@@ -16,8 +16,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.held_calls import HeldCall
     from mapreduce.tasks.calls.holds import Holds
 
-__all__ = ["HoldEndings"]
-
 
 class HoldEndings:
     """The ways out of one attempt, for the function with this index in its step."""

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
     from mapreduce.tasks.calls.fallbacks import Fallback
 
-__all__ = ["Holding"]
 
 # So many calls may wait. Most have stored results, or a check would have come before.
 MOST_WAITING = 4_096

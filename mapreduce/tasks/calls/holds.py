@@ -71,6 +71,7 @@ from mapreduce.errors import TaskFailed
 from mapreduce.fallback_counts import MOST_ROWS
 from mapreduce.fragments import Hold, outage_pause_s
 from mapreduce.instances import step_end
+from mapreduce.system.http_errors import UNPAID
 from mapreduce.system.wait_scale import scaled
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.evidence import Evidence
@@ -82,7 +83,7 @@ from mapreduce.tasks.calls.held_calls import HeldCall
 from mapreduce.tasks.calls.hold_endings import HoldEndings
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.calls.stash import Finished, Key, key_of, pickle_of_error
-from mapreduce.tasks.calls.statuses import UNPAID, answer_in
+from mapreduce.tasks.calls.statuses import answer_in
 from mapreduce.tasks.calls.tries import Tried
 
 if TYPE_CHECKING:
@@ -90,7 +91,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls
     from mapreduce.tasks.calls.caller import Caller
 
-__all__ = ["Holds"]
 
 MOST_ERRORS = 64  # a process keeps so many of its stashed errors, each of which may hold a connection
 OUTAGE_S = 120.0

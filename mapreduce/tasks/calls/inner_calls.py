@@ -47,7 +47,6 @@ from mapreduce.tasks.ranges.guards import readable_counters
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["CallTimeout", "InnerCall", "inner_call", "job_call", "timed_results"]
 
 # Snapshots of its rows may cost a function this much, beyond `COST_FRACTION` of its time. It gets less in
 # a process where it has proved quick before.

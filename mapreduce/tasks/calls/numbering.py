@@ -15,8 +15,6 @@ from typing import Any
 
 from mapreduce.tasks.calls.tries import Tried, Tries
 
-__all__ = ["Numbering", "Transform"]
-
 Transform = Callable[[Iterator[Any]], Iterator[Any]]
 """Takes rows, and gives their results."""
 

@@ -10,8 +10,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.cached_calls import CachedCalls
     from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
 
-__all__ = ["OverlappingFunction"]
-
 
 class OverlappingFunction(Protocol):
     """A function that is async or has `threads=True`. Each call takes a list of rows, and returns a list.

@@ -37,7 +37,6 @@ from mapreduce.tasks.noticing.hooks import unheard
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["RateLimiter", "interval_s", "limiter_of", "spaced"]
 
 # The service counts arrivals, which lie less evenly than starts.
 MARGIN = 1.03

@@ -38,8 +38,6 @@ from xxhash import xxh32_intdigest
 
 from mapreduce.fragments import gets_new_process
 
-__all__ = ["Decision", "Failure", "Then", "decide", "pause_s"]
-
 FIRST_PAUSE_S = 6.0
 LONGEST_PAUSE_S = 60.0
 JITTER = 0.1  # so that the slots do not all return to a service at once

@@ -42,8 +42,6 @@ from mapreduce.errors import BadValue
 from mapreduce.records.readers.rows import Row
 from mapreduce.tasks.calls.exact_pickles import SCALARS, opened, pickle_of_row
 
-__all__ = ["RowSnapshot", "can_change", "held", "is_flat", "released"]
-
 MAX_DEPTH = 50  # an object below it is pickled
 MAX_GRAPH_OBJECTS = 256  # of a row in which an object refers back to one that holds it
 

@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
     from mapreduce.tasks.calls.holds import Holds
 
-__all__ = ["Scout"]
 
 STRIDE_FRACTION = 0.5  # of the calls that were passed
 

@@ -14,8 +14,6 @@ from typing import Any, NamedTuple
 
 from mapreduce.tasks.noticing.hooks import unheard
 
-__all__ = ["StageFiles"]
-
 
 class StageFiles(NamedTuple):
     """The files whose paths begin with this `prefix`."""

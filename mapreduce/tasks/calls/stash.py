@@ -28,8 +28,6 @@ from mapreduce.tasks.calls.exact_pickles import ExactPickler, limited_recursion,
 from mapreduce.tasks.noticing.hooks import unheard
 from mapreduce.tasks.ranges.guards import add_to_counter
 
-__all__ = ["Finished", "Key", "Stash", "key_of", "pickle_of_error"]
-
 Key = tuple[int, bytes]
 ENTRY_BYTES = 64  # in a pickle of entries, beside each one's own
 

@@ -27,8 +27,6 @@ from typing import NamedTuple
 
 from mapreduce.system.http_errors import UNAUTHORIZED, UNPAID, http_error_in
 
-__all__ = ["UNAUTHORIZED", "UNPAID", "Answer", "Waits", "answer_in", "looks_like_outage", "waiting_line"]
-
 REFUSING = (429, 503, 529)
 BUSY = (429, 529)
 # What the request names is missing, or the request is malformed or too large.

@@ -21,8 +21,6 @@ from mapreduce.tasks.calls.statuses import Answer, waiting_line
 if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
 
-__all__ = ["advise_fallback", "tell_earlier", "tell_outage", "tell_retry", "tell_wait"]
-
 
 def tell_retry(caller: Caller, reason: str) -> None:
     """A call is repeated."""

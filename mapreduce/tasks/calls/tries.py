@@ -15,8 +15,6 @@ from mapreduce.fragments import FailedCall, Trial
 from mapreduce.tasks.calls.statuses import Answer, Waits
 from mapreduce.tasks.common.call_marks import CallMark
 
-__all__ = ["FailedTry", "Tried", "Tries", "UsedUp"]
-
 _NO_ANSWER = Answer()
 
 

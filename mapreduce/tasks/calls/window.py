@@ -62,7 +62,6 @@ from mapreduce.tasks.starting.memory_limit import waiting_room_bytes
 if TYPE_CHECKING:
     from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
-__all__ = ["Window"]
 
 # So many times `in_flight` calls may wait for their turn. A call of 0.5 s can fail twice and pause without
 # stopping the others.

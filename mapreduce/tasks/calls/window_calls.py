@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.row_snapshots import RowSnapshot
     from mapreduce.tasks.calls.tries import Tried
 
-__all__ = ["InputPath", "Room", "State", "WindowCall", "current_path"]
 
 InputPath = tuple[str | None, Callable[[], str]]
 """A `task.input_path`, and what answers for that if it is None."""

@@ -41,7 +41,6 @@ from mapreduce.tasks.calls.window_tries import WindowTries
 if TYPE_CHECKING:
     from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
-__all__ = ["Flight"]
 
 # Values of `witness_from`.
 _ANY_SUCCESS = -inf  # the function may have a mistake

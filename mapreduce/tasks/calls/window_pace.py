@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections import deque
 
-__all__ = ["WindowPace"]
-
 ROUNDS = 4  # so many times `in_flight` calls count as recent
 LEAST_CALLS = 64  # so that the rare slow ones are among them
 

@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
     from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
-__all__ = ["WindowReuse"]
-
 
 class WindowReuse:
     """The stored results of one function in one attempt.

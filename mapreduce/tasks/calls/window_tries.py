@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.caller import Caller
     from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
-__all__ = ["WindowTries"]
 
 # A cancelled call may take this fraction of the time limit to end. After that its worker is replaced.
 CANCELLING_FRACTION = 0.5

@@ -35,8 +35,6 @@ from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW, CallMark
 
-__all__ = ["RowTrial", "TrialOver", "Witnesses"]
-
 _FOUND = "another row has succeeded here, so the failed one gets its last try"
 _ENDINGS = {
     Trial.FOUND: _FOUND,

@@ -12,8 +12,6 @@ import sys
 from collections.abc import Mapping
 from typing import NoReturn
 
-__all__ = ["ContinuedStream", "begin_anew"]
-
 
 class ContinuedStream:
     """Reads the parent's messages, also across a restart by `begin_anew`.

@@ -33,7 +33,6 @@ if TYPE_CHECKING:
     from mapreduce.engines.kept.recording import Recorder
     from mapreduce.tasks.attempts.order_running import Recording
 
-__all__ = ["ChildState"]
 
 # Earlier jobs are freed once their pickles total this much. A loop of small jobs seldom pays for that search.
 MAX_STALE_BYTES = 256 << 10

@@ -15,8 +15,6 @@ from mapreduce.packing.user_code import class_table
 from mapreduce.records.values.kinds import forget_kinds
 from mapreduce.system.annotations import LAZY_ATTRIBUTES
 
-__all__ = ["CopiedClasses"]
-
 _ADDED_BY_PYTHON = frozenset({"__annotations__", "__slotnames__", *LAZY_ATTRIBUTES})
 
 

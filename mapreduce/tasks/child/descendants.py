@@ -27,8 +27,6 @@ from mapreduce.packing.user_code.code import (
 from mapreduce.system.whole_files import read_bytes, write_bytes
 from mapreduce.tasks.child.shared_folder import adopt_script, install_folder
 
-__all__ = ["Descendants", "load_job"]
-
 # The module that new interpreters run before anything else, if ours has a main module that came by value.
 MAIN_MODULE = "__ringreduce_main__"
 _SOURCE = """\

@@ -12,8 +12,6 @@ import atexit
 import sys
 import threading
 
-__all__ = ["do_exit_work", "has_exit_work"]
-
 
 def do_exit_work() -> None:
     """Run the finalizers of `multiprocessing`, wait for threads, and run the exit handlers."""

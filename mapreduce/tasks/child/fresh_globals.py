@@ -27,8 +27,6 @@ from mapreduce.reports.traces.sampler import own_threads
 from mapreduce.system.whole_files import read_bytes
 from mapreduce.tasks.child import task_files
 
-__all__ = ["CopyEnded", "can_be_copied", "end_as", "flush_streams", "run_in_copy"]
-
 _LENGTH = struct.Struct("<I")
 _WITH_UNNAMED_THREADS = ("duckdb", "grpc", "jax", "numexpr", "polars", "pyarrow", "tensorflow", "torch")
 _THREAD_POOLS = (b"/libgomp", b"/libomp", b"/libiomp", b"/libtbb")

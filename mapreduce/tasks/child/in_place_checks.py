@@ -15,8 +15,6 @@ from mapreduce.records.inputs.machine_files import find_again, host_name
 from mapreduce.records.inputs.names import is_url, shown
 from mapreduce.tasks.common.orders import CheckOrder, InPlaceFiles, MapOrder, Order, SampleOrder, TaskError
 
-__all__ = ["refusal_of_job", "refusal_of_task", "with_rotated_files"]
-
 _NOT_HERE = "InputNotHere"
 
 

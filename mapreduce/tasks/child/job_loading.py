@@ -25,8 +25,6 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.child.shared_folder import adopt_script, current_folder
 from mapreduce.tasks.noticing import hooks
 
-__all__ = ["load", "load_as_the_script"]
-
 
 def load_as_the_script(code: Code, revision: Revision | None) -> PlannedJob | JobError:
     """Return the job or its error, in a process of its own. Its imports protect the user's files."""

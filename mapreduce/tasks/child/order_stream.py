@@ -37,7 +37,6 @@ from mapreduce.tasks.common.orders import (
 if TYPE_CHECKING:
     from mapreduce.records.inputs.partial_files import Gap, Piece
 
-__all__ = ["OrderStream", "as_sent"]
 
 _LENGTH = struct.Struct("<I")
 

@@ -17,8 +17,6 @@ import sys
 import termios
 import time
 
-__all__ = ["OutputDrain"]
-
 FIRST_PAUSE_S = 0.000_05
 LAST_PAUSE_S = 0.1  # then it gives up, after about a second: a thread of user code may print for ever
 PAUSE_GROWTH = 1.1

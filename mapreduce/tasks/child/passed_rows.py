@@ -52,8 +52,6 @@ from mapreduce.tasks.common.orders import (
 if TYPE_CHECKING:
     from mapreduce.tasks.state.task_watch import TaskWatch
 
-__all__ = ["PassedRows", "restart_after"]
-
 
 class PassedRows:
     """The tasks that this process has run since it has loaded a job."""

@@ -29,14 +29,6 @@ if TYPE_CHECKING:
     from mapreduce.system.sharing.working_folder import WorkingFolder
     from mapreduce.tasks.noticing.started_programs import Start
 
-__all__ = [
-    "adopt_script",
-    "current_folder",
-    "install_folder",
-    "set_running_call",
-    "stay_in_folder",
-    "watch_commands",
-]
 
 MAX_APPENDED_NAMES = 100_000
 MAX_LOOKS = 10_000

@@ -21,8 +21,6 @@ from mapreduce.records.outputs.url_outputs import UrlStorage
 from mapreduce.system.whole_files import discard
 from mapreduce.tasks.common.orders import TaskDone, TaskProgress, TaskStaging, pack_report, unpack_report
 
-__all__ = ["why_cannot_stage", "with_staged_part"]
-
 # A store that does not answer costs minutes of retries, which not every task should pay. But while a
 # machine rests, its parts fill the ring. So the rest is short at first, and doubles with each failure.
 FIRST_REST_S = 15.0

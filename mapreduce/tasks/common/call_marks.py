@@ -15,8 +15,6 @@ from typing import Any, Final, NamedTuple
 
 from mapreduce.fragments import FailedCall, Trial
 
-__all__ = ["AT", "INSIDE", "ROW", "CallMark", "Marked", "mark_path", "read_mark"]
-
 ROW: Final = 0
 """The number of the call's first row plus 1, or 0 between two calls."""
 INSIDE: Final = 1

@@ -14,8 +14,6 @@ import signal
 import sys
 from contextlib import suppress
 
-__all__ = ["adopt_orphans", "is_exiting", "kill_session", "signal_group"]
-
 PR_SET_CHILD_SUBREAPER = 36
 PF_EXITING = 4
 _PARENT, _GROUP, _SESSION, _FLAGS = 1, 2, 3, 6  # fields of /proc/PID/stat, counted from the state

@@ -9,8 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from itertools import count
 
-__all__ = ["ASK_FOR_NUMBER", "NUMBER_QUESTION", "asked_number", "number_answer", "take_number"]
-
 ASK_FOR_NUMBER = (1 << 32) - 1
 """As `CallOrder.worker_number`."""
 NUMBER_QUESTION = b"number"

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from mapreduce.tasks.ranges.guards import readable_counters
 
-__all__ = ["CallCounters", "added_since"]
-
 Counts = dict[str, int]
 
 

@@ -40,8 +40,6 @@ from mapreduce.tasks.division.tape_files import Summary
 from mapreduce.tasks.division.taped_run import RunSetup, TapedAttempt, TapedRun, why_not_taped
 from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 
-__all__ = ["Divider", "Handling", "TapeFull"]
-
 # Dividing takes about this long: two commits, and the start of other processes.
 DIVISION_S = 0.3
 # Every worker fetches all rows of a tape. Later tapes double, since each costs a reading of the rows before.

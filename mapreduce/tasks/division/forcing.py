@@ -13,8 +13,6 @@ from zlib import crc32
 
 from mapreduce.fragments import Imposed
 
-__all__ = ["FORCE_VARIABLE", "Forcing", "forcing", "impose", "is_kept_whole"]
-
 FORCE_VARIABLE = "RINGREDUCE_FORCE_DIVISION"
 """Its value is a seed."""
 

@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.scouting import Scout
     from mapreduce.tasks.calls.witnesses import RowTrial
 
-__all__ = ["FragmentRun"]
 
 CHECK_COST_S = 2e-5
 

@@ -16,8 +16,6 @@ from xxhash import xxh3_64_intdigest
 
 from mapreduce.plan import Split
 
-__all__ = ["SMALL_BYTES", "Stamp", "is_unchanged", "stamp_of"]
-
 SMALL_BYTES = 1 << 20
 """Such a file is known by all its bytes; a larger one by its inode, and the first bytes of the split."""
 HEAD_BYTES = 16 << 10

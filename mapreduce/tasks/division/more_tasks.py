@@ -8,8 +8,6 @@ from mapreduce.plan import Split
 from mapreduce.planned import PlannedStep
 from mapreduce.tasks.calls.function_origins import DATASETS, MRJOB, STREAMING, interface_of
 
-__all__ = ["REPARTITION", "more_map_tasks", "more_reduce_tasks"]
-
 TIMES = 32  # as many tasks as now
 REPARTITION: Final = "put repartition(n) right before the slow function"
 

@@ -20,8 +20,6 @@ from contextlib import suppress
 
 from mapreduce.system.core_waits import ran_and_waited_s
 
-__all__ = ["STALL_S", "Stalls"]
-
 # Asking the kernel costs a hundredth of this.
 STALL_S = 0.001
 # Two stalls with no more quick intervals between them are the function's own.

@@ -16,8 +16,6 @@ from mapreduce.tasks.calls.call_costs import (
 )
 from mapreduce.tasks.division.own_time import Stalls
 
-__all__ = ["Pace"]
-
 
 class _Check(NamedTuple):
     number: int

@@ -32,8 +32,6 @@ from mapreduce.records.values import class_lookup
 from mapreduce.tasks.ranges import guards
 from mapreduce.tasks.ranges.state import State, Unverifiable, random_states, shared_digest
 
-__all__ = ["Impure", "Purity"]
-
 FIRST_DIGEST_S = 0.002
 LATER_DIGEST_S = 0.5
 SHARED_DIGEST_S = 2.0

@@ -16,8 +16,6 @@ from mapreduce.plan import Split
 from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.tasks.division.tape_files import TapeReader
 
-__all__ = ["Replay"]
-
 
 class Replay:
     """The tapes of one attempt, in order. `multiple` is the size of the function's batches.

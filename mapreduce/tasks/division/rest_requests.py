@@ -13,8 +13,6 @@ from contextlib import suppress
 
 from mapreduce.fragments import RestRequest
 
-__all__ = ["request_path", "request_rest", "take_request"]
-
 POLL_S = 0.01
 
 

@@ -16,8 +16,6 @@ from mapreduce.context import task
 from mapreduce.tasks.calls.exact_pickles import SCALARS
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot, is_flat
 
-__all__ = ["RowCopies"]
-
 _NOT_KEPT = object()
 _CONTEXT = vars(task)
 

@@ -16,8 +16,6 @@ from mapreduce.context import task
 from mapreduce.errors import BadValue
 from mapreduce.tasks.division.tape_files import TapeWriter
 
-__all__ = ["RowStore"]
-
 PICKLE_BYTES = 64 << 10
 MOST_ROWS = 128  # in one pickle
 

@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["SavePoint", "SavePoints", "save_interval_s"]
-
 SAVE_EVERY_S = 60.0
 MERGED = 8
 

@@ -28,8 +28,6 @@ from mapreduce.tasks.child.task_files import OutputFile, stay_one
 from mapreduce.tasks.division.input_stamps import Stamp
 from mapreduce.tasks.division.tape_values import pickle_of_rows
 
-__all__ = ["Entry", "StoredRow", "Summary", "TapeReader", "TapeWriter"]
-
 FORMAT = 2
 DISK_FRACTION = 1 / 16  # of the free space, for the results of one attempt
 BLOCK_BYTES = 256 << 10

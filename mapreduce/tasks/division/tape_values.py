@@ -23,8 +23,6 @@ from mapreduce.tasks.calls.exact_pickles import (
     plain_base,
 )
 
-__all__ = ["ResultPickler", "pickle_of_rows", "small_copy"]
-
 _ATOMS: set[type] = set(SCALARS)
 
 

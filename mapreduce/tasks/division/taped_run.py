@@ -32,7 +32,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.window import Window
     from mapreduce.tasks.division.purity import Purity
 
-__all__ = ["RunSetup", "TapedAttempt", "TapedRun", "why_not_taped"]
 
 # A call stands out once it has taken this long, and this many times as long as the others.
 STANDS_OUT_S = 10.0

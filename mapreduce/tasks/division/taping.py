@@ -41,8 +41,6 @@ from mapreduce.tasks.division.tape_values import ResultPickler, small_copy
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults
 from mapreduce.tasks.ranges.guards import readable_counters
 
-__all__ = ["Judge", "Taping"]
-
 # What taping costs, beside `VALUE_COST_S`.
 BYTE_COST_S = 2e-9
 COUNTER_COST_S = 2e-8

@@ -24,16 +24,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.numbering import Transform
     from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
 
-__all__ = [
-    "RowFunction",
-    "StoredResults",
-    "TaskFunction",
-    "calls_of",
-    "could_cache",
-    "function_of_maps",
-    "function_of_reduces",
-    "users_mapper",
-]
 
 MANY_ROWS: Final = "their function takes many rows at once"
 _CACHING_VERBS: Final = ("map", "flat_map", "filter", "map_batches")

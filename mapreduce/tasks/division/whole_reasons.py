@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-__all__ = ["Advised", "undeclared"]
-
 
 class Advised(str):
     """A reason to stay whole that ends with its remedy. For any other, the remedy is to make more tasks."""

@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 from mapreduce.tasks.noticing.hooks import unheard
 
-__all__ = ["has_only_bare_seeds"]
-
 
 def has_only_bare_seeds(functions: Iterable[object]) -> bool:
     """Whether these functions and the user's imported modules seed, but never with an argument."""

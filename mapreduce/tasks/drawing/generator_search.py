@@ -15,8 +15,6 @@ from mapreduce.packing.user_code.whose_code import OUR_PACKAGES
 from mapreduce.tasks.drawing.generator_states import holder_of_state
 from mapreduce.tasks.drawing.global_generators import global_generators
 
-__all__ = ["Search", "search"]
-
 MAX_SEARCHED_ITEMS = 1_000  # of a container that is not large
 # Of the standard library, only these draw numbers or bring in objects and code that might.
 _MAY_DRAW = frozenset({"_pickle", "importlib", "pickle", "random", "runpy", "shelve", "statistics"})

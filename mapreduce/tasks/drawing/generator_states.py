@@ -12,8 +12,6 @@ from typing import Any
 
 from xxhash import xxh3_64_intdigest, xxh3_128_intdigest
 
-__all__ = ["digest_of", "holder_of_state", "is_of_torch", "seed_from", "set_state", "state_of"]
-
 
 def holder_of_state(generator: Any) -> Any:
     """Return the generator itself, but for a `Generator` of numpy its bit generator, which others may use."""

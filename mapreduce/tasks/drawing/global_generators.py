@@ -18,18 +18,6 @@ from typing import Any
 
 from mapreduce.tasks.drawing.generator_states import digest_of, seed_from, set_state, state_of
 
-__all__ = [
-    "SeedMarks",
-    "global_generators",
-    "is_in_worker",
-    "loading_job",
-    "note_seed_for_job",
-    "noting_seeds",
-    "seed_from_system",
-    "seeded_for_job",
-    "seeding_for_job",
-]
-
 # The module and the name of each.
 _PLACES = (
     ("random", "_inst"),

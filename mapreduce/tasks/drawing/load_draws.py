@@ -24,8 +24,6 @@ from typing import Any
 from mapreduce.tasks.drawing.generator_states import is_of_torch, state_of
 from mapreduce.tasks.drawing.global_generators import SeedMarks, global_generators
 
-__all__ = ["LoadDraws"]
-
 
 class LoadDraws:
     """Follows the module's table, from now to the end of an attempt.

@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.drawing.load_draws import LoadDraws
     from mapreduce.tasks.drawing.task_seeds import StageSeeds
 
-__all__ = ["drawing_for_setup", "go_on_at_row", "is_untouched", "load_draws", "own_numbers"]
 
 _of_step: dict[str, StageSeeds | None] = {}  # by the side of the step that this process has entered
 _running: list[StageSeeds] = []

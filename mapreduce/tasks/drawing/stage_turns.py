@@ -9,8 +9,6 @@ import msgpack
 
 from mapreduce.planned import PlannedStep
 
-__all__ = ["Turns", "functions_of", "packed_turns", "unpacked_turns"]
-
 
 class Turns(NamedTuple):
     """The turns of one stage.

@@ -16,8 +16,6 @@ from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob
 from mapreduce.tasks.common.orders import MapOrder, Order, StepSetup, task_kind
 
-__all__ = ["FIRST_PLACE", "place_of"]
-
 FIRST_PLACE: Final = ""
 COMPARED_BYTES = 4096
 

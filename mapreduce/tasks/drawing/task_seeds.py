@@ -31,8 +31,6 @@ from mapreduce.tasks.drawing.load_draws import LoadDraws
 from mapreduce.tasks.drawing.stage_turns import Turns
 from mapreduce.tasks.drawing.task_places import FIRST_PLACE
 
-__all__ = ["Preparation", "StageSeeds"]
-
 
 class Preparation(Enum):
     """Code that runs before the rows, and must draw the same numbers in all workers."""

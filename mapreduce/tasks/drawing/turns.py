@@ -27,8 +27,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.drawing.generator_search import Search
     from mapreduce.tasks.drawing.stage_turns import Turns
 
-__all__ = ["returnable_turns", "with_turns"]
-
 
 @dataclass(slots=True, eq=False)
 class _Count:

@@ -19,8 +19,6 @@ from mapreduce.system.import_hooks import around_imports
 from mapreduce.tasks.drawing.generator_states import seed_from, set_state, state_of
 from mapreduce.tasks.drawing.global_generators import global_generators, noting_seeds
 
-__all__ = ["equal_in_all_workers"]
-
 _NUMPY_ENTROPY = "numpy.random.bit_generator"
 _WITH_GENERATORS = ("numpy.random", "torch", "faker.generator")
 

@@ -12,8 +12,6 @@ import os
 from types import FrameType
 from typing import Any
 
-__all__ = ["declared_variables"]
-
 
 def declared_variables(frame: FrameType | None) -> list[str]:
     """Return the variables of the settings that are being read below this frame; none if there are none."""

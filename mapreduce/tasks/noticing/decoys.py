@@ -22,8 +22,6 @@ from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.noticing import command_start
 
-__all__ = ["as_side_files", "decoys_for", "mark_unread", "read_decoy", "with_guard"]
-
 _LISTING = ".ringreduce-decoys"
 
 

@@ -28,23 +28,8 @@ from mapreduce.tasks.noticing.this_machine import (
     ThisMachine,
     dotenv_names,
     dotenv_path,
-    host_name,
-    is_users_data,
     relative,
 )
-
-__all__ = [
-    "advise_on",
-    "both_spellings",
-    "check",
-    "collecting_failures",
-    "host_name",
-    "is_users_data",
-    "listeners",
-    "of_missed_paths",
-    "own_differences",
-    "tell",
-]
 
 NAMES_SHOWN = 5
 _WITH_PATHS = (

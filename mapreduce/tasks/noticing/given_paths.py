@@ -21,17 +21,6 @@ from mapreduce.system.path_texts import Spelling, is_spelt_as_path, paths_in
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks, surroundings
 
-__all__ = [
-    "GivenPaths",
-    "TextRefused",
-    "may_open_files",
-    "paths_of_program",
-    "refuse_unreached",
-    "spelling_of",
-    "starts_commands",
-    "uses_unobserved_library",
-]
-
 # These open their files through Python, so `surroundings` sees what they really miss.
 _OBSERVED = frozenset(
     {"PIL", "joblib", "matplotlib", "numpy", "pandas", "scipy", "sklearn", "tqdm", "yaml", *OUR_PACKAGES}

@@ -57,20 +57,6 @@ from mapreduce.tasks.noticing.frame_owners import (
     owner_of,
 )
 
-__all__ = [
-    "DESCRIBING",
-    "ENGINE",
-    "LIBRARY",
-    "UNSURE",
-    "USER",
-    "asker",
-    "is_given_by",
-    "is_unheard",
-    "listening",
-    "package_asker",
-    "unheard",
-]
-
 MAX_ARGUMENTS = 16
 _IMPORTING = ("importlib", "mapreduce/tasks/state/late_imports")  # they import for their caller
 # These only pass a call on to the pool's function.

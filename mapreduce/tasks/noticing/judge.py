@@ -30,8 +30,6 @@ from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice
 
-__all__ = ["OF_PATHS", "Finding", "Machine", "Rules", "Verdict", "Weight", "verdict_on", "verdicts_on"]
-
 _REPOSITORIES = (".git", ".hg")  # tools seek these only to find the project's top
 _MASKED = "***"  # it stands for a sent variable's value that `masked_paths` could not restore
 

@@ -18,8 +18,6 @@ import zlib
 from fnmatch import translate
 from types import FrameType
 
-__all__ = ["ALL", "is_narrow", "listing_mark", "selection_of_listing", "selection_of_pattern", "selects"]
-
 ALL = ""
 FOLDERS = "/"
 MAX_SELECTION_CHARS = 200

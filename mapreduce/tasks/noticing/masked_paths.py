@@ -14,8 +14,6 @@ from collections.abc import Mapping
 
 from mapreduce.system.masks import MASK, secrets_among
 
-__all__ = ["note_sent", "unmasked"]
-
 MAX_VALUES = 256  # the oldest are forgotten
 
 _values: dict[str, None] = {}

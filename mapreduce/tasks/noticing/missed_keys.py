@@ -22,8 +22,6 @@ from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks, listings
 
-__all__ = ["MissedKeys", "guard_script"]
-
 _listening = ExitStack()
 
 

@@ -31,8 +31,6 @@ from mapreduce.tasks.noticing.given_paths import (
 from mapreduce.tasks.noticing.notices import DOTENV
 from mapreduce.tasks.noticing.this_machine import is_users_data, relative
 
-__all__ = ["options_named_by", "variables_named"]
-
 
 def variables_named(code: Reach, values: Sequence[object] = ()) -> set[str]:
     """Return what may name a variable that some code reads, or a shell that it starts."""

@@ -37,7 +37,6 @@ from mapreduce.tasks.noticing.working_paths import shared_name_of_open
 if TYPE_CHECKING:
     from mapreduce.tasks.noticing.started_programs import Start
 
-__all__ = ["NO_FILES", "Access", "Observer", "PathUse", "Scope", "Whose"]
 
 NO_FILES = ("/dev/", "/proc/", "/sys/", "/run/")
 _IMPORTERS = frozenset({"__import__", "find_spec", "import_module", "importlib"})

@@ -15,8 +15,6 @@ from typing import NamedTuple
 from mapreduce.system.changes.stamps import Stamp, is_recent, stamp_of
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["Twins", "first_missing", "spelling_on_disk"]
-
 MAX_FOLDERS = 1_000
 # Calls often look for their output before they write it, so its folder changes between any two misses.
 LISTING_SHARE = 0.02

@@ -26,8 +26,6 @@ from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice, parsed
 from mapreduce.tasks.noticing.this_machine import directory_mark, dotenv_names, host_name, value_mark
 
-__all__ = ["known_names", "possible_lacks"]
-
 MAX_ENTRIES = 1_000  # a fuller directory counts as having every name
 _NO_DATA = (".git", ".hg", "__pycache__")
 

@@ -15,8 +15,6 @@ from typing import Any, NamedTuple
 
 from mapreduce.system.command_lines import commands_in, variables_in
 
-__all__ = ["Start", "handlers_for", "is_on_path"]
-
 # A shell has these itself, though some systems have such programs too.
 _BUILT_IN = frozenset(
     {"[", "alias", "cd", "command", "echo", "false", "kill", "printf", "pwd", "read", "test", "time", "true"}

@@ -44,24 +44,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.noticing.observer import Observer
     from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
-__all__ = [
-    "collect_warnings",
-    "has_news",
-    "hint",
-    "is_elsewhere",
-    "lasting_notices",
-    "note_error",
-    "note_given",
-    "note_lacked_program",
-    "note_lost",
-    "note_result",
-    "note_withheld",
-    "serve_calls",
-    "set_preparing",
-    "take_notices",
-    "variable_notices",
-    "watch",
-]
 
 _QUOTED = re.compile(r"""['"]([^'"]+)['"]""")
 # Compiled code often raises a plain `OSError` without a number. So do clients of servers, in other words.

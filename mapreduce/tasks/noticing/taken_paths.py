@@ -23,8 +23,6 @@ from mapreduce.system.sharing.working_folder import WorkingFolder
 from mapreduce.tasks.noticing import hooks
 from mapreduce.tasks.noticing.started_programs import Start, handlers_for
 
-__all__ = ["refusing_handlers"]
-
 _OF_ONE_PATH = ("io.open", "os.open", "os.access", "os.stat", "os.listdir", "os.scandir")
 _OF_CHANGES = ("os.chdir", "os.chmod", "os.mkdir", "os.remove", "os.rmdir", "os.truncate", "os.unlink")
 _OF_TWO_PATHS = ("os.link", "os.rename", "os.replace")

@@ -25,20 +25,6 @@ from mapreduce.tasks.noticing.listings import ALL, listing_mark, selects
 from mapreduce.tasks.noticing.notices import DOTENV
 from mapreduce.tasks.noticing.other_spellings import spelling_on_disk
 
-__all__ = [
-    "ThisMachine",
-    "content_mark",
-    "directory_mark",
-    "dotenv_names",
-    "dotenv_path",
-    "file_mark",
-    "from_home",
-    "host_name",
-    "is_users_data",
-    "relative",
-    "value_mark",
-]
-
 COMPARED_BYTES = 1 << 20
 _CACHES = {".cache", "__pycache__"}
 

@@ -14,8 +14,6 @@ import sys
 
 from mapreduce.packing.user_code.whose_code import is_users_file, names_of
 
-__all__ = ["tools_arguments"]
-
 MAX_ARGUMENTS = 1_000
 
 

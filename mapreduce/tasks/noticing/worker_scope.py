@@ -34,8 +34,6 @@ from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
 from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, from_home
 from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared, is_stub
 
-__all__ = ["WorkerScope"]
-
 MAX_PACKAGES = 4
 
 

@@ -12,8 +12,6 @@ from typing import Any
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.tasks.child.shared_folder import current_folder
 
-__all__ = ["in_working_folder", "is_shared", "is_stub", "shared_name_of_open"]
-
 
 def in_working_folder(path: str) -> str | None:
     """Return a path's name in the working folder, if it has one."""

@@ -18,8 +18,6 @@ from typing import NamedTuple
 
 from mapreduce.system.excerpts import Excerpt, WholeLines
 
-__all__ = ["MAX_TASK_OUTPUT_BYTES", "SHOWN_OUTPUT_BYTES", "ChildOutput", "Logged", "Printed"]
-
 READ_BYTES = 1 << 18
 # A task that prints more than this is stuck or mistaken; its output would fill somebody's disk.
 MAX_TASK_OUTPUT_BYTES = 64 << 20

@@ -73,7 +73,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.parent.reservations import Reservations
     from mapreduce.tasks.starting.forking import LocalTemplate
 
-__all__ = ["ChildDied", "ChildPool", "Event"]
 
 _LENGTH = struct.Struct("<I")
 # A thread of user code may send these after its task has ended. They are ignored then.

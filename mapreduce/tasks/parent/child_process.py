@@ -38,8 +38,6 @@ from mapreduce.tasks.parent.loads import Load
 from mapreduce.tasks.starting.interpreter import PACKAGE_ROOT, Started, early_or_new
 from mapreduce.tasks.temporary import leftovers
 
-__all__ = ["MAX_WINDOW", "Child", "Reservation", "how_it_ended"]
-
 # However short its tasks, a child is not handed more than this at a time.
 MAX_WINDOW = 64
 WINDOW_S = 0.05

@@ -39,8 +39,6 @@ from mapreduce.tasks.drawing.global_generators import seed_from_system
 from mapreduce.tasks.parent.child_process import how_it_ended
 from mapreduce.tasks.state.task_watch import leave_job, task_watch
 
-__all__ = ["InlineExecutor", "InlineWorker"]
-
 
 @dataclass(slots=True, eq=False)
 class InlineWorker:

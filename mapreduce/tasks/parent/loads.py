@@ -20,8 +20,6 @@ from mapreduce.system.own_secrets import own_mask
 if TYPE_CHECKING:
     from mapreduce.packing.user_code.code import Code
 
-__all__ = ["Load", "MaskedCode", "packed_code"]
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Load:

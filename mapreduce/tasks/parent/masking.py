@@ -18,8 +18,6 @@ from mapreduce.tasks.common.orders import CallReport, TaskDone, TaskError, TaskP
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.parent.child_output import Logged, Printed
 
-__all__ = ["masked"]
-
 _T = TypeVar("_T")
 # The engine reads the other fields of this error: the paths of inputs.
 _TEXTS_OF = {"InputNotHere": ("message",)}

@@ -33,8 +33,6 @@ from mapreduce.tasks.parent.child_process import Child, Reservation
 if TYPE_CHECKING:
     from mapreduce.tasks.parent.child_pool import ChildPool
 
-__all__ = ["Reservations"]
-
 
 class Reservations:
     """Gives out the resources of one pool.

@@ -14,8 +14,6 @@ from mapreduce.tasks.common.orders import StepSetup, TaskDone
 from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.parent.loads import packed_code
 
-__all__ = ["WarmChildPool"]
-
 
 class WarmChildPool(ChildPool):
     """A `ChildPool` whose children outlive a job. `cpu_s` is that of the job's tasks.

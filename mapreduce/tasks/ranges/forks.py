@@ -38,8 +38,6 @@ from mapreduce.tasks.ranges.guards import CHANGED_STATE, FAILED, REASONS, Guards
 from mapreduce.tasks.ranges.reducing import Ranges
 from mapreduce.tasks.ranges.state import State
 
-__all__ = ["RangeFork"]
-
 # Above this size a list of pairs may repeat one large value, which its reader should hold only once.
 LARGE_CHUNK_BYTES = 4 << 20
 

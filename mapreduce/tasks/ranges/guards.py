@@ -24,17 +24,6 @@ from typing import Any, NoReturn
 from mapreduce.context import TaskContext, task
 from mapreduce.tasks.noticing.hooks import is_unheard
 
-__all__ = [
-    "CHANGED_STATE",
-    "FAILED",
-    "REASONS",
-    "Guards",
-    "add_only_counters",
-    "add_to_counter",
-    "is_effect",
-    "readable_counters",
-]
-
 # Exit codes of a copy.
 FAILED = 1
 CHANGED_STATE = 2

@@ -36,8 +36,6 @@ from mapreduce.tasks.ranges.forks import RangeFork
 from mapreduce.tasks.ranges.reducing import Cores, Ranges
 from mapreduce.tasks.ranges.state import State, Unverifiable
 
-__all__ = ["Parallel"]
-
 ASK_INTERVAL_S = 0.1
 # A copy takes consecutive ranges for about so long, to repay its fork.
 COPY_S = 0.25

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.common.orders import TaskDone
     from mapreduce.tasks.ranges.parallel import Parallel
 
-__all__ = ["Cores", "RangeReducer", "Ranges", "slices_of"]
 
 MAX_RANGES = 256
 # About so many values are decoded at a time. With the reducer's results they fit the second-level cache.

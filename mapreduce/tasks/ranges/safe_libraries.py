@@ -7,15 +7,6 @@ examined like the job's own code, which succeeds only if they are written in Pyt
 
 from __future__ import annotations
 
-__all__ = [
-    "DYNAMIC_NAMES",
-    "FILE_NAMES",
-    "IMPURE_NAMES",
-    "REFUSED_NAMES",
-    "has_global_state",
-    "is_known",
-]
-
 # Without the leading underscore of their C parts.
 _PACKAGES = frozenset(
     [

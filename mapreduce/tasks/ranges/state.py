@@ -56,8 +56,6 @@ from mapreduce.tasks.ranges.safe_libraries import (
     is_known,
 )
 
-__all__ = ["State", "Unverifiable", "random_states", "shared_digest"]
-
 _CACHED_FUNCTION = type(functools.cache(len))
 _IMMUTABLE_TYPE = 1 << 8  # Py_TPFLAGS_IMMUTABLETYPE: no class statement makes such a type
 _MISSING = ("no such name",)

@@ -35,8 +35,6 @@ from mapreduce.tasks.starting import (
 )
 from mapreduce.tasks.starting.interpreter import Started
 
-__all__ = ["CAN_FORK", "LocalTemplate", "Template"]
-
 # Elsewhere, system libraries may not work after a fork.
 CAN_FORK = sys.platform == "linux"
 FORK_LIMIT_S = 0.25

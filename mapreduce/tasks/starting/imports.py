@@ -11,8 +11,6 @@ import sys
 from mapreduce.packing.user_code.code import own_modules
 from mapreduce.packing.user_code.environment import packages_in_use
 
-__all__ = ["MAX_MODULES", "Imports"]
-
 MAX_MODULES = 4096
 
 

@@ -35,19 +35,6 @@ if TYPE_CHECKING:
 
     from mapreduce.planned import PlannedJob
 
-__all__ = [
-    "PACKAGE_ROOT",
-    "Started",
-    "child_command",
-    "discard_early",
-    "early_child",
-    "early_or_new",
-    "expect_job",
-    "start_for_calls",
-    "start_for_command",
-    "start_for_script",
-    "uses_installed_arrow",
-]
 
 PACKAGE_ROOT = os.path.abspath(os.path.join(__file__, *[os.pardir] * 4))
 _BOOT = (

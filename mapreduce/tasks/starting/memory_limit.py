@@ -10,8 +10,6 @@ import sys
 from collections.abc import Callable
 from contextlib import suppress
 
-__all__ = ["limit_memory", "memory_limit_bytes", "use_memory_reserve", "waiting_room_bytes"]
-
 RESERVE_BYTES = 32 << 20
 # Calls that wait for their turn may weigh this fraction of the memory limit, or so much without one.
 WAITING_FRACTION = 0.125

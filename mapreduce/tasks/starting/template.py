@@ -50,8 +50,6 @@ from mapreduce.tasks.starting.memory_limit import limit_memory
 from mapreduce.tasks.starting.template_libraries import is_shareable, seed_libraries
 from mapreduce.tasks.temporary.leftovers import sweep_after
 
-__all__ = ["serve"]
-
 IMPORT_LIMIT_S = 120
 # Arrow and Polars start it on import. jemalloc has fork handlers, and works without it.
 _HARMLESS_THREAD = "jemalloc_bg_thd"

@@ -11,9 +11,7 @@ from __future__ import annotations
 
 import sys
 
-from mapreduce.packing.user_code.code import OUR_PACKAGES
-
-__all__ = ["LIBRARIES", "is_in_base", "is_shareable", "seed_libraries"]
+from mapreduce.packing.user_code.whose_code import OUR_PACKAGES
 
 # pandas, SciPy and scikit-learn draw from numpy's global generator. Arrow seeds its own at first use.
 LIBRARIES = frozenset(

@@ -43,8 +43,6 @@ from mapreduce.tasks.state.plain_data import (
     sort_of,
 )
 
-__all__ = ["DataSnapshot"]
-
 # A longer container is `Large`. So many of its first values still get holders of their own.
 SMALL_ITEMS = 64
 SAMPLED_ITEMS = 4

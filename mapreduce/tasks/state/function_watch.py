@@ -29,8 +29,6 @@ from mapreduce.tasks.state.judging import (
 from mapreduce.tasks.state.seen_calls import Calls, sampled_leaves
 from mapreduce.tasks.state.watched_functions import Rule, Watched
 
-__all__ = ["TIME_RATIO", "FunctionWatch", "Logins"]
-
 # The calls run so many times as long as the looks at them.
 TIME_RATIO = 100
 # Up to this size, or if the code may fill one, large containers are compared whole at the end of every task.
@@ -210,7 +208,8 @@ class FunctionWatch:
 
     @cached_property
     def _is_without_effects(self) -> bool:
-        from mapreduce.packing.user_code.state.side_effects import Effects, effects_of
+        from mapreduce.packing.user_code.state.known_effects import Effects
+        from mapreduce.packing.user_code.state.side_effects import effects_of
 
         return effects_of(root for _, root in self._roots) is Effects.NONE
 

@@ -13,8 +13,6 @@ from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.state.row_state import may_change_state
 from mapreduce.tasks.calls.row_snapshots import can_change
 
-__all__ = ["may_hold_objects"]
-
 
 def may_hold_objects(functions: list[Any]) -> bool:
     """Whether these functions may have a client or a model, whatever the user has declared."""

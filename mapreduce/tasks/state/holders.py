@@ -19,22 +19,6 @@ from xxhash import xxh3_64_intdigest
 
 from mapreduce.tasks.state.plain_data import MISSING, Sort, slots_of, sort_of
 
-__all__ = [
-    "UNKNOWN",
-    "Array",
-    "Change",
-    "Entries",
-    "Holder",
-    "Items",
-    "Position",
-    "Variables",
-    "of_attributes",
-    "of_cell",
-    "of_globals",
-    "of_slots",
-    "refill",
-]
-
 UNKNOWN: Any = object()
 """It stands for an earlier content of which there is no copy."""
 

@@ -47,8 +47,6 @@ from mapreduce.tasks.state.plain_data import Sort, is_blank, is_library_object, 
 from mapreduce.tasks.state.row_flow import BY_ROW, Flow, flows_of
 from mapreduce.tasks.state.seen_calls import SAMPLED_THINGS, Calls
 
-__all__ = ["ChangeKind", "Judge", "fills_container", "is_named_as_login", "loads_object", "may_be_late_load"]
-
 SUCCESSIVE_CALLS = 3  # two may be a first login and an early expiry
 MOST_LOADS = 32
 

@@ -14,8 +14,6 @@ from typing import Any
 from mapreduce.tasks.state.holders import UNKNOWN, Change, Holder, refill
 from mapreduce.tasks.state.plain_data import Sort, attributes_of, has_library_base, sort_of
 
-__all__ = ["Large"]
-
 
 class Large(Holder):
     """A container. A glance compares only its length."""

@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-__all__ = ["awaiting"]
-
 
 @contextmanager
 def awaiting(modules: set[str], on_imported: Callable[[], None]) -> Iterator[None]:

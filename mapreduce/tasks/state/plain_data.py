@@ -24,19 +24,6 @@ from mapreduce.context import TaskContext
 from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.packing.user_code.state.generators import is_generator_class
 
-__all__ = [
-    "BOUND_METHODS",
-    "MISSING",
-    "Sort",
-    "attributes_of",
-    "has_library_base",
-    "is_blank",
-    "is_library_object",
-    "leaves_of",
-    "slots_of",
-    "sort_of",
-]
-
 T = TypeVar("T")
 
 MISSING: Any = type("Missing", (), {})()

@@ -18,8 +18,6 @@ from typing import Any
 from mapreduce.instances import Constructor
 from mapreduce.packing.user_code.state.bytecode import single_steps
 
-__all__ = ["BY_ROW", "Flow", "flows_of"]
-
 BY_ROW = "[the row]"  # it follows the name of a dict that gets the whole row as a key
 _PARSERS = frozenset({*vars(builtins), "csv", "json", "re"})
 _LOADS = ("LOAD_FAST", "LOAD_DEREF", "LOAD_CLOSURE", "LOAD_GLOBAL")

@@ -19,8 +19,6 @@ from mapreduce.packing.user_code.state.definitions import module_of
 from mapreduce.tasks.noticing.hooks import unheard
 from mapreduce.tasks.state.plain_data import Sort, leaves_of, sort_of
 
-__all__ = ["SAMPLED_THINGS", "Calls", "sampled_leaves"]
-
 SAMPLED_THINGS = 64  # of a new value
 SAMPLED_CHARS = 4_096  # of each of them
 ROW_THINGS = 100_000

@@ -16,16 +16,6 @@ from mapreduce.tasks.state.watched_functions import Rule, Watched, functions_of,
 if TYPE_CHECKING:
     from mapreduce.tasks.state.function_watch import FunctionWatch
 
-__all__ = [
-    "IF_HARMLESS",
-    "StateFound",
-    "counter_of",
-    "found_in",
-    "shared_state_error",
-    "sharing_error",
-    "state_error",
-    "state_in_counters",
-]
 
 IF_HARMLESS = "If no row needs earlier ones, as with a memo or a progress counter, pass divisible=True"
 _WITH_EFFECT, _WITHOUT_EFFECT = "ringreduce: effects and state in ", "ringreduce: state in "

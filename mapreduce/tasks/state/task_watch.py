@@ -27,8 +27,6 @@ from mapreduce.tasks.state.seen_calls import Calls
 from mapreduce.tasks.state.state_reports import StateFound, counter_of, shared_state_error, state_error
 from mapreduce.tasks.state.watched_functions import Rule, functions_of
 
-__all__ = ["TaskWatch", "can_begin_fresh", "leave_job", "task_watch"]
-
 # However quick they are, so many first rows are looked at one by one.
 SINGLE_ROWS = 4
 # So many rows wait for the next look, which may ask whether a new value comes from them.

@@ -31,8 +31,6 @@ from mapreduce.packing.specs.whole_tasks import OF_STATE, OF_TASKS
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.tasks.calls.function_origins import JOBS, MRJOB, interface_of, is_ours
 
-__all__ = ["Rule", "Watched", "functions_of", "label_of", "stages_of_job"]
-
 
 class Rule(Enum):
     """What becomes of a function's state; `mapreduce.tasks.state` has the table."""

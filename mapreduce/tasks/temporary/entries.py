@@ -15,8 +15,6 @@ from typing import Any
 from mapreduce.system.import_hooks import after_import
 from mapreduce.tasks.temporary.leftovers import folder_id
 
-__all__ = ["LIST_VARIABLE", "FileList", "join_workers_list", "watch_tempfile"]
-
 LIST_VARIABLE = "_RINGREDUCE_TEMPORARY_LIST"  # gives a launched script the list of its worker
 PRUNE_AFTER = 256
 

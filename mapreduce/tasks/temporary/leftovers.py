@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from threading import Thread
 
-__all__ = ["Sweeper", "folder_id", "is_ours", "list_prefix", "lists_root", "remove_files", "sweep_after"]
 
 DYING_S = 2.0  # killed processes may hold the lock for so long; after that, a later sweep tries again
 POLL_S = 0.01

@@ -14,8 +14,6 @@ from mapreduce.tasks.noticing.hooks import unheard
 from mapreduce.tasks.temporary.entries import LIST_VARIABLE, FileList, watch_tempfile
 from mapreduce.tasks.temporary.leftovers import folder_id, is_ours, list_prefix, lists_root, remove_files
 
-__all__ = ["temporary_files"]
-
 
 class TemporaryFiles:
     """A context manager around each task or call. It does nothing until `install` is called."""

@@ -12,8 +12,6 @@ from p2p.client.progress import is_detached, is_launch
 from p2p.client.receiving.follower import TROUBLES, Follower
 from p2p.messages.jobs import LogEntry
 
-__all__ = ["JobDisplay"]
-
 
 class JobDisplay:
     """Connects a `Follower` to the terminal.

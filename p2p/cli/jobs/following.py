@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Reporter
     from p2p.client.jobs import JobHandle
 
-__all__ = ["ID_CHARS", "INTERRUPTED", "FollowOptions", "follow_job"]
 
 INTERRUPTED = 130
 ID_CHARS = 12

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import LogLine, StageTrace
     from p2p.client.traces import LogCursor, TraceClient
 
-__all__ = ["logs"]
 
 FOLLOW_INTERVAL_S = 0.25
 PEER_CHARS = 8

@@ -34,8 +34,6 @@ if TYPE_CHECKING:
     from p2p.client.job_client import JobClient
     from p2p.messages.jobs import JobRow
 
-__all__ = ["attach", "cancel", "jobs", "result", "status"]
-
 
 @click.command(cls=Command)
 @peer_options

@@ -19,7 +19,6 @@ from p2p.cli.options import peer_options
 if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import JobTrace, Profile
 
-__all__ = ["profile"]
 
 _PART_NAMES = {"user": "user code"}
 

@@ -17,8 +17,6 @@ from p2p.client.progress import is_launch
 from p2p.client.sending.launched import mark_of
 from p2p.errors import NoPeerReached
 
-__all__ = ["ended_job", "refuse_if_reused", "remove_job", "warn_of_absent"]
-
 LEAST_ID_CHARS = 8  # a mistyped file name, such as "2026", must not remove a result
 REMOVAL_LIMIT_S = 20.0
 POLL_S = 0.5

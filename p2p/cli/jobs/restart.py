@@ -13,8 +13,6 @@ from mapreduce.interfaces.cli.console import Command
 from p2p.cli.jobs.following import ID_CHARS
 from p2p.cli.options import Where, peer_options
 
-__all__ = ["restart"]
-
 
 @click.command(cls=Command)
 @click.argument("job", metavar="JOB")

@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from p2p.client.traces import TraceClient
     from p2p.messages.jobs import JobView
 
-__all__ = ["local_snapshots", "show_status", "snapshots"]
 
 StatusSnapshot = tuple["JobView | None", JobTrace]
 

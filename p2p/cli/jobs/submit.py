@@ -39,7 +39,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.submit_client import SubmitClient
     from p2p.client.sending.upload import Upload
 
-__all__ = ["follow_options", "run_on_swarm", "submit"]
 
 SMALL_STDIN_BYTES = 8 << 20
 """With --timeout so much standard input is put on the ring, in case the job outlives the command."""

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.traces.trace import AttemptRecord, JobSummary, JobTrace
     from p2p.client.traces import TraceClient
 
-__all__ = ["find_trace", "history", "summary_fields", "tasks", "trace_client"]
 
 SLOWEST = 10
 _TASK_COLUMNS = (

@@ -15,8 +15,6 @@ from mapreduce.tasks.caching.notes import OPENED_BY, note
 from p2p.cli.kept.listing import VERSION_CHARS
 from p2p.cli.kept.places import Place
 
-__all__ = ["remove_cache"]
-
 
 def remove_cache(name: str, place: Place) -> list[str]:
     """Say how many results have gone. Return a line for each version that stays."""

@@ -19,9 +19,8 @@ from p2p.cli.kept.places import Place, directory_place, ring_caches, ring_place
 from p2p.cli.options import DEFAULT_ADDRESS, peer_options
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.caching.result_store import Caches, Stored
-
-__all__ = ["kept"]
+    from mapreduce.tasks.caching.result_entries import Stored
+    from mapreduce.tasks.caching.result_store import Caches
 
 
 @click.command(cls=Command)

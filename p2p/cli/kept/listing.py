@@ -15,7 +15,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.caching.result_entries import Stored, Summary
     from p2p.cli.kept.places import Place
 
-__all__ = ["VERSION_CHARS", "print_kept", "print_results"]
 
 VERSION_CHARS = 8
 SHOWN_RESULTS = 3

@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.kept import SwarmStore
     from p2p.client.sending.kept_client import KeptClient
 
-__all__ = ["Place", "directory_place", "ring_caches", "ring_place"]
-
 
 class Place(NamedTuple):
     """The kept tasks and the caches of one place. `where` names it in JSON, and `title` in text."""

@@ -36,14 +36,14 @@ from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import forget_digests
 from p2p.blocks import AFTER_BYTES, NoRoom, RingPath, block_count
 from p2p.client.blobs.planning import Blob
-from p2p.client.files import DEFAULT_REPLICAS, SENT_AGAIN, BlocksVanished, FileClient, block_segment
+from p2p.client.files import DEFAULT_REPLICAS, SENT_AGAIN, FileClient, block_segment
 from p2p.client.storing.lanes import Block
+from p2p.errors import BlocksVanished
 from p2p.messages.files import BLOB_BLOCKS_AT_A_TIME, AskBlobs, BlobRange, BlobsLack, ScarceBlock
 
 if TYPE_CHECKING:
     from p2p.client.blobs.releasing import MappedInput
 
-__all__ = ["BlobClient"]
 
 RENEW_LEASE_S = 5.0
 RENEWING_PEERS = 3  # they take turns, since any may have died unnoticed

@@ -21,9 +21,8 @@ from mapreduce.errors import InputError
 from mapreduce.system.changes.contents import CHECKSUM_BYTES, FileContent, read_parts
 from mapreduce.system.changes.digest_cache import contents_of
 from p2p.blobs import SEED_DIGITS, Extent, large_blob, small_blob
-from p2p.blocks import BLOCK_BYTES, MAX_BLOCKS, RUN_BYTES, RingPath, block_bytes_for
-
-__all__ = ["BALE_BYTES", "Blob", "BlobPlan", "bale_of", "plan_blobs"]
+from p2p.blocks import BLOCK_BYTES, RUN_BYTES, RingPath, block_bytes_for
+from p2p.bounds import MAX_BLOCKS
 
 BALE_BYTES = 4 << 20
 LEAST_WEIGHT_BYTES = 1 << 10  # bounds the number of tiny files in a bale

@@ -30,8 +30,6 @@ from p2p.blobs import is_blob
 from p2p.blocks import RingPath
 from p2p.messages.jobs import JobView, ReleaseBlocks
 
-__all__ = ["MappedInput"]
-
 PAUSE_S = 0.25
 PAUSE_PER_TASK_S = 0.0001  # each look goes through all tasks
 RENEW_S = 5.0

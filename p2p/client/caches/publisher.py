@@ -35,8 +35,6 @@ from p2p.messages.caches import Publish, Upkeep
 from p2p.messages.deliveries import DeliveryIs
 from p2p.transport.keys import Token
 
-__all__ = ["keep_up", "main", "publish"]
-
 PUBLISHED = ".published"
 MAX_ERROR_CHARS = 1_000
 

@@ -25,13 +25,12 @@ from mapreduce.tasks.caching.result_tables import TABLE, DamagedTable, entries_o
 from membership.view import Member, Status
 from p2p.client.caches.same_work import await_same_work
 from p2p.client.caches.tables import MARKER, RingTables, cache_names, marker_of, worth_merging
-from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileLost
+from p2p.client.file_reading import FileLost
+from p2p.client.files import DEFAULT_REPLICAS, FileClient
 from p2p.client.host_names import names_of
 from p2p.client.sending.inputs import ring_path_of
 from p2p.messages.caches import CachePublished, PublishCache, merger_of
 from p2p.messages.roles import Role
-
-__all__ = ["CacheClient", "RingCaches", "tables_for_job", "versions_of"]
 
 POLL_S = 0.03
 MAX_SILENCES = 3  # of one peer, while it is asked to publish

@@ -17,12 +17,12 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from mapreduce.reports.traces.session_names import SessionJob, session_job_in
-from p2p.client.files import FileClient, FileExists, FileLost, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.file_reading import FileLost
+from p2p.client.files import FileClient, FileExists
 from p2p.errors import FileRefused
 from p2p.files.catalogue import INPUTS
 from p2p.reasons import Condition
-
-__all__ = ["await_same_work"]
 
 FOLDER = f"{INPUTS}caching-1/"
 NOTE_TTL_S = 30 * 24 * 3_600.0

@@ -33,13 +33,13 @@ from mapreduce.tasks.caching.result_tables import (
     version_in_name,
     write_table,
 )
-from p2p.client.files import FileClient, FileExists, FileLost, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.file_reading import FileLost
+from p2p.client.files import FileClient, FileExists
 from p2p.errors import FileRefused
 from p2p.files.catalogue import CACHES, INPUTS
 from p2p.messages.entries import Entry
 from p2p.messages.files import FileRow
-
-__all__ = ["RingTables", "cache_names", "marker_of", "worth_merging"]
 
 MARKER = "generation"
 COUNTS = ".1.json"

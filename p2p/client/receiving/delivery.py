@@ -57,8 +57,6 @@ if TYPE_CHECKING:
     from mapreduce.system.work_directory import WorkDirectory
     from p2p.client.receiving.fetched_parts import FetchedParts
 
-__all__ = ["DeliveringHandle", "check_destinations", "print_message", "run_to_end"]
-
 
 def check_destinations(
     job: PlannedJob, options: JobOptions, inputs: Sequence[str], client: JobClient

@@ -8,8 +8,6 @@ from collections.abc import Mapping
 from p2p.client.connection import Client
 from p2p.messages.deliveries import Deliver, DeliveryIs, DescribeParts
 
-__all__ = ["SILENT", "DeliveryClient"]
-
 POLL_S = 0.1
 SILENCE_S = 15.0
 SILENT = DeliveryIs(number=0, is_over=True, error="it does not answer")

@@ -65,16 +65,6 @@ if TYPE_CHECKING:
     from p2p.messages.entries import Entry
     from p2p.messages.jobs import PartRow
 
-__all__ = [
-    "ResultOrigin",
-    "Target",
-    "check_ring_output",
-    "detach_output",
-    "promised_output",
-    "staged_name",
-    "storage_of",
-    "write_result",
-]
 
 PUBLISHERS_TRIED = 3
 
@@ -382,7 +372,8 @@ def storage_of(result: SwarmResult, output: str) -> Iterator[Storage]:
     """Open the files below a ring name or a URL, to write a result there."""
     if is_ring(output):
         from p2p.client.files import FileClient
-        from p2p.client.receiving.ring_storage import STAGING, RingStorage
+        from p2p.client.receiving.ring_storage import RingStorage
+        from p2p.files.catalogue import STAGING
 
         is_staging = _name_of(output).startswith(STAGING)
         with FileClient.beside(result._handle.client) as files:

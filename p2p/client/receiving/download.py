@@ -50,7 +50,6 @@ if TYPE_CHECKING:
     from p2p.client.job_client import JobClient
     from p2p.client.jobs import JobHandle
 
-__all__ = ["Download"]
 
 FIRST_POLL_S = 0.5  # a quicker job needs no further connection
 LEAST_POLL_S = 0.2

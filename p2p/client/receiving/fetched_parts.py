@@ -32,7 +32,6 @@ from p2p.messages import jobs as q
 if TYPE_CHECKING:
     from p2p.client.job_client import JobClient
 
-__all__ = ["FetchedParts"]
 
 _OnPart = Callable[[int, Part], object] | None
 

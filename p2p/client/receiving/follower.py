@@ -25,8 +25,6 @@ from p2p.errors import PeerError
 from p2p.messages.jobs import JobView, LogEntry
 from p2p.reasons import Condition
 
-__all__ = ["TROUBLES", "Follower"]
-
 TROUBLES = frozenset(
     {"again", "healed", "leader", "lost", "moved", "quorum", "restarted", "slots", "waiting", "warning"}
 )

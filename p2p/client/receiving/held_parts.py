@@ -57,7 +57,6 @@ from p2p.messages.jobs import PartRow
 if TYPE_CHECKING:
     from p2p.client.results import SwarmResult
 
-__all__ = ["HeldParts"]
 
 # On a slow link, fetching and sending so much takes about as long as starting a process on each peer.
 MAX_GATHERED_BYTES = 2 << 20

@@ -27,7 +27,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.submit_client import SubmitClient
     from p2p.messages.jobs import JobView
 
-__all__ = ["abandon", "ending_with_process", "release", "removed_on_termination"]
 
 MAX_CANCEL_TRIES = 20
 

@@ -47,7 +47,6 @@ from p2p.messages import jobs as q
 if TYPE_CHECKING:
     from p2p.client.results import PartClient
 
-__all__ = ["PartStreams", "are_worth_streams", "connector", "start_thread"]
 
 STREAMS = 3
 REST_S = 10.0  # of a silent holder

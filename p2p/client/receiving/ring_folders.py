@@ -21,8 +21,6 @@ from p2p.client.receiving.ring_storage import first_level
 from p2p.files import outputs
 from p2p.messages.entries import Entry, OutputPart
 
-__all__ = ["FolderOfOutput"]
-
 
 class FolderOfOutput(WholeOutput):
     """Takes a job's parts for a name that has a `FileClient.output_around`."""

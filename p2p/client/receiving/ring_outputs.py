@@ -26,8 +26,9 @@ from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.packing.specs.spec import RingOutput
+from mapreduce.records.inputs.value_folders import is_value_folder
 from mapreduce.records.outputs.changed_folders import changed_meanwhile
-from mapreduce.records.outputs.listed_files import is_folder_part, is_value_folder
+from mapreduce.records.outputs.listed_files import is_folder_part
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import SUCCESS
 from mapreduce.records.outputs.remote_outputs import RemoteOutput, is_temporary
@@ -35,16 +36,16 @@ from mapreduce.records.outputs.staging import FOLDER, Staging
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.work_directory import WorkDirectory
 from p2p.blocks import RING
-from p2p.client.files import SENT_AGAIN, FileClient, FileExists, FileLost, FileRefused
+from p2p.client.file_reading import FileLost
+from p2p.client.files import SENT_AGAIN, FileClient, FileExists
 from p2p.client.receiving.direct_outputs import ResultOrigin, Target
-from p2p.client.receiving.ring_storage import STAGING, RingStorage, first_level
+from p2p.client.receiving.ring_storage import RingStorage, first_level
 from p2p.client.storing.many_files import side_by_side
-from p2p.errors import PeerError
+from p2p.errors import FileRefused, PeerError
 from p2p.files import outputs
+from p2p.files.catalogue import STAGING
 from p2p.files.history import marks_of
 from p2p.messages.entries import Entry, OutputPart, OutputParts
-
-__all__ = ["WholeOutput", "empty_part"]
 
 MAX_PUTS = 20
 _PARTS = "parts"

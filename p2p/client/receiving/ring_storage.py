@@ -18,15 +18,14 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.staging import FOLDER
 from p2p.blocks import RING
 from p2p.bounds import MAX_NAME_CHARS
-from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import DEFAULT_REPLICAS, FileClient
 from p2p.client.storing.many_files import ToPut, put_all, side_by_side
 from p2p.client.storing.part_origins import Nearby
-from p2p.files.catalogue import INPUTS, STAGING, why_no_name
+from p2p.files.catalogue import INPUTS, why_no_name
 from p2p.files.history import CONFLICTS
 from p2p.messages.entries import Entry
 from p2p.messages.files import FileRow
-
-__all__ = ["STAGED_S", "STAGING", "RingStorage", "first_level"]
 
 # For the staging folder and a part in it.
 _ROOM_CHARS = 80

@@ -36,14 +36,13 @@ from mapreduce.records.outputs.publishing import SUCCESS, folders_of
 from mapreduce.records.outputs.repeats import is_stamp, stamp_name
 from mapreduce.records.outputs.styles import UPDATING
 from p2p.blocks import RING
-from p2p.client.files import FileClient, FileRefused
+from p2p.client.files import FileClient
 from p2p.client.receiving.direct_outputs import ResultOrigin, Target
 from p2p.client.receiving.ring_outputs import WholeOutput, empty_part
 from p2p.client.receiving.table_entries import TableEntry, attempts
+from p2p.errors import FileRefused
 from p2p.files import outputs
 from p2p.messages.entries import Entry, OutputPart
-
-__all__ = ["RingTable", "remove_stamps", "stamp_of"]
 
 
 class RingTable(WholeOutput, Table):

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import shown
-from mapreduce.records.inputs.value_folders import outputs_around
+from mapreduce.records.inputs.value_folders import is_value_folder, outputs_around
 from mapreduce.records.outputs.changed_folders import (
     States,
     at_start,
@@ -25,20 +25,18 @@ from mapreduce.records.outputs.changed_folders import (
     states_of,
     warn_of_dropped,
 )
-from mapreduce.records.outputs.listed_files import is_value_folder
 from mapreduce.records.outputs.publishing import SUCCESS
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.system.warning_lines import warn
 from p2p.blocks import RING
-from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists, FileRefused, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists
 from p2p.client.job_client import JobClient
 from p2p.client.receiving.ring_outputs import MAX_PUTS, empty_part
 from p2p.client.receiving.ring_storage import RingStorage
-from p2p.errors import PeerError
+from p2p.errors import FileRefused, PeerError
 from p2p.files import outputs
 from p2p.messages.entries import Entry, OutputPart, OutputParts
-
-__all__ = ["TableEntry", "attempts", "check_as_at_start", "note_folders", "overwriting", "replicas_of_table"]
 
 NEARLY_FULL = 0.8
 _STYLE = "table+in-folders"  # `FileClient.output_around` knows a table without folders by this ending

@@ -31,7 +31,8 @@ from mapreduce.records.outputs.url_outputs import UrlStorage
 from mapreduce.records.outputs.url_tables import UrlTable
 from mapreduce.reports.report.result import Result
 from mapreduce.system.work_directory import WorkDirectory
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.errors import PeerError
 from p2p.files.catalogue import INPUTS
 from p2p.transport.keys import Token
@@ -40,7 +41,6 @@ if TYPE_CHECKING:
     from p2p.client.jobs import JobHandle
     from p2p.messages.jobs import PartRow
 
-__all__ = ["UploadedParts"]
 
 _File = tuple[str, bytes]  # a name below the output, and the digest of its bytes
 _LEFT_OUT: _File = ("", b"")

@@ -24,8 +24,6 @@ from p2p.files.outputs import is_written
 if TYPE_CHECKING:
     from p2p.messages.deliveries import Deliver
 
-__all__ = ["mark_withheld", "refuse_lacks"]
-
 
 def refuse_lacks(handle: JobHandle, request: Deliver) -> None:
     """Raise `UsageError` if a finished job's tasks may have lacked something, and its output is unwritten."""

@@ -18,8 +18,6 @@ from membership.view import Member
 from p2p.client.job_client import JobClient
 from p2p.messages.jobs import AskLogs, LogEntry, LogsAre
 
-__all__ = ["WorkerLogs"]
-
 POLL_EVERY_S = 0.75
 ASK_AGAIN_S = 5.0
 # While the job runs, neither a silent peer nor a flood of entries may hold its results back.

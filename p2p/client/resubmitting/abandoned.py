@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from math import inf
 
-__all__ = ["AbandonedJobs"]
-
 CANCEL_EVERY_S = 8.0  # a peer pursues each request for this long
 MAX_CANCELLED = 16  # most never return, so only the latest are worth the messages
 MAX_REMEMBERED = 1_024

@@ -33,8 +33,6 @@ if TYPE_CHECKING:
 
     Shipped = tuple[JobCode, Shipment | None]
 
-__all__ = ["Draft", "PackedJob", "PackedParams"]
-
 
 class PackedJob(NamedTuple):
     """What cannot be made twice: globals change, and iterators and standard input are used up.

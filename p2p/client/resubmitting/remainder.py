@@ -14,8 +14,6 @@ from msgspec.structs import replace
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, JobSpec, KeptPart, Reuse
 from mapreduce.records.inputs.split_planning import InputSource
 
-__all__ = ["Arrived", "has_independent_tasks"]
-
 _NO_JOB = "0" * 32
 _NO_SPLIT = InputSplit(path="", name="", key="")
 

@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from p2p.client.receiving.fetched_parts import FetchedParts
     from p2p.messages.jobs import JobView
 
-__all__ = ["Resubmission"]
 
 ResultT = TypeVar("ResultT")
 
@@ -300,7 +299,8 @@ class Resubmission:
 
 def _is_of_loss(error: Exception) -> bool:
     """Whether sending has failed because peers were lost, so that another try may succeed."""
-    from p2p.client.files import BlocksVanished, FileLost
+    from p2p.client.file_reading import FileLost
+    from p2p.errors import BlocksVanished
 
     return isinstance(error, NoPeerReached | FileLost | BlocksVanished)
 

@@ -59,11 +59,10 @@ from mapreduce.packing.specs.one_run import wish_for_one_run
 from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_ring
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.messages.jobs import JobView
 from p2p.reasons import Condition
-
-__all__ = ["GRACE_S", "Loss", "LossWatch", "obstacle_of_job", "obstacle_of_ring", "why_only_once"]
 
 GRACE_S = 10.0
 """Peers that are merely restarted are back within this time. It also outlasts the lease of a lock."""

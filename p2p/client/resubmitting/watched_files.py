@@ -11,8 +11,6 @@ from collections.abc import Iterable
 from mapreduce.system.changes.file_versions import FileVersion
 from mapreduce.system.changes.locks import program_waits
 
-__all__ = ["WatchedFiles"]
-
 
 class WatchedFiles:
     """Files and directories, as they were when they were first added."""

@@ -47,7 +47,6 @@ from p2p.reasons import LOST
 if TYPE_CHECKING:
     from p2p.client.files import FileClient
 
-__all__ = ["PackagesNotThere", "own_paths", "shipped", "submitted_with_packages"]
 
 ARCHIVE_TTL_S = 7 * 24 * 3600.0
 REPLACE_AT_REQUEST = 4
@@ -212,7 +211,8 @@ class _Supply:
         self._idle.append(files)
 
     def _send(self, code: JobCode, request: str, replaces: bool, path: Path) -> None:
-        from p2p.client.files import FileExists, FileRefused
+        from p2p.client.files import FileExists
+        from p2p.errors import FileRefused
 
         try:
             # Another client may be faster.
@@ -244,7 +244,7 @@ class _Supply:
 
     def _archive(self, code: JobCode, request: str, replaces: bool, scratch: str) -> Path | None:
         """Write the archive that a peer asks for, unless the ring has it."""
-        from p2p.client.files import FileUnknown
+        from p2p.client.file_lookups import FileUnknown
 
         with self._files() as files, suppress(FileUnknown):
             if not replaces and files.file(_name(code, request)):

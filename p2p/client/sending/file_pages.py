@@ -33,8 +33,6 @@ from p2p.errors import PeerError
 from p2p.messages.entries import Entry
 from p2p.messages.files import MAX_EXCERPT_PAGES, PAGE_BYTES, AskExcerpt
 
-__all__ = ["FilePages", "file_pages"]
-
 # Reads that were not foreseen fetch at most so much, and this share of the file.
 LEAST_ALLOWED_BYTES = 4 << 20
 ALLOWED_SHARE = 0.01

@@ -32,10 +32,10 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec.structs import replace
 
 from mapreduce.errors import InputError
-from mapreduce.packing.specs.options import output_style
+from mapreduce.packing.specs.options import SubmitOptions, output_style
 from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
-from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.packing.specs.spec_building import spec_of
 from mapreduce.packing.specs.spec_secrets import with_secrets
 from mapreduce.packing.specs.step_inputs import all_sources, is_from_memory
 from mapreduce.plan import DEFAULT_REPLICAS, LAUNCH_STEP
@@ -62,7 +62,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.peer_inputs import PeerSources
     from p2p.client.sending.reuse import SwarmReuse
 
-__all__ = ["GivenInputs", "new_directory"]
 
 # Digests, an upload, and two more for peers that answered late or joined meanwhile.
 MAX_INPUT_ROUNDS = 4

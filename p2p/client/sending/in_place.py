@@ -20,8 +20,6 @@ from mapreduce.records.inputs.input_errors import reading
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.plain_text import size_text
 
-__all__ = ["InPlace", "naming_the_file"]
-
 # A refusal lists about 600 KiB of paths at most. One that is nearly so long may be incomplete.
 _LONG_REFUSAL_BYTES = 512 << 10
 

@@ -34,8 +34,6 @@ from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_stored
 from p2p.client.sending.in_place import naming_the_file
 
-__all__ = ["contents_digest"]
-
 
 def contents_digest(
     sources: Sequence[InputSource], side_inputs: Sequence[SideInput], on_peers: Mapping[str, str]

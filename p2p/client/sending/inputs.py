@@ -34,8 +34,8 @@ import xxhash
 from msgspec import structs
 
 from mapreduce.errors import InputError
+from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.packing.specs.spec import InputFile, InputSplit, JobSpec
-from mapreduce.packing.specs.spec_building import SubmitOptions
 from mapreduce.plan import DEFAULT_REPLICAS, SAMPLE_SPLIT_BYTES, Split
 from mapreduce.records.inputs.distant_files import DistantFile, Opener, offered
 from mapreduce.records.inputs.names import codec_of, is_url, shown
@@ -59,7 +59,8 @@ from p2p.blocks import RING, RingPath, block_key
 from p2p.bounds import MAX_NAME_CHARS
 from p2p.client.blobs.client import BlobClient
 from p2p.client.blobs.planning import Blob, plan_blobs
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.client.job_client import JobClient
 from p2p.client.sending.in_place import naming_the_file
 from p2p.client.sending.progress_lines import ProgressLines
@@ -69,8 +70,6 @@ from p2p.client.storing.many_files import ToPut, put_all
 from p2p.files.catalogue import INPUTS, why_no_name
 from p2p.messages.entries import Entry
 from p2p.messages.files import FileRow
-
-__all__ = ["INPUTS", "INPUTS_TTL_S", "RingSources", "expand_ring", "remove_all", "ring_path_of"]
 
 INPUTS_TTL_S = 24 * 3600.0
 HEAD_BYTES = 64 << 10

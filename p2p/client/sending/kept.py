@@ -53,14 +53,17 @@ from msgspec.structs import replace
 from mapreduce.engines.kept.directory import KeptName, by_name
 from mapreduce.engines.kept.parts import Note, Part, Record, StepReuse
 from mapreduce.engines.kept.uses import DOUBT, MAX_STAMPS, Use, pack_uses, unpack_uses
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import is_complete
 from mapreduce.engines.protocol.tallies import TASKS, Tally, summed
 from mapreduce.errors import JobDefinitionError
 from mapreduce.packing.specs.spec import MAX_TTL_S
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.answers.kept_index import INDEXES, Index, IndexName, StepStages, key_hashes
-from p2p.client.files import FileExists, FileLost, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.file_reading import FileLost
+from p2p.client.files import FileExists
 from p2p.client.job_client import JobUnknown
 from p2p.client.sending.kept_client import KeptClient, KeptJobState
 from p2p.client.storing.many_files import remove_all
@@ -72,15 +75,6 @@ from p2p.messages.kept import (
     IndexRow,
 )
 from p2p.reasons import Condition
-
-__all__ = [
-    "TEMPORARY_S",
-    "PartLocation",
-    "SwarmStore",
-    "has_doubts",
-    "parts_in",
-    "tally_in",
-]
 
 TEMPORARY_S = 86400.0
 """So long a step without a name stays unused, in case its session is killed."""

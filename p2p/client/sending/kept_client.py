@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any, TypeVar
 
 from mapreduce.engines.protocol.record import JobRecord
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.client.files import FileClient
 from p2p.messages.kept import (
     ATTEMPT_BYTES,
@@ -24,8 +24,6 @@ from p2p.messages.kept import (
     KeptSizeIs,
 )
 from p2p.messages.leader_worker import unpack_record
-
-__all__ = ["KeptClient", "KeptJobState"]
 
 REJOIN_LIMIT_S = 10.0
 JOBS_AT_A_TIME = 16

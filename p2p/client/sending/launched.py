@@ -24,8 +24,6 @@ from p2p.client.jobs import ID_CHARS
 from p2p.client.receiving.delivery import print_message
 from p2p.errors import NoPeerReached
 
-__all__ = ["mark_of", "of_launch", "reusable"]
-
 _actions = count(int(os.environ.get(LAUNCH_ACTIONS_VARIABLE, "0")) + 1)
 
 

@@ -17,8 +17,6 @@ from mapreduce.packing.specs.spec import ITEMS, MAX_ITEMS_BYTES, InputSplit, Job
 from mapreduce.records.inputs.split_planning import InputSource
 from p2p.storage.file_ranges import FileRange, read_ranges
 
-__all__ = ["PackedItems"]
-
 COPIED_BYTES = 1 << 20
 
 

@@ -39,22 +39,21 @@ from msgspec import structs
 from mapreduce.engines.ring.replicas import environment_rules
 from mapreduce.errors import InputError, UsageError
 from mapreduce.packing.specs.options import SubmitOptions
-from mapreduce.packing.specs.spec import MAX_TASKS, InputFile, InputSplit, JobSpec, StepPlan
-from mapreduce.plan import SAMPLE_SPLIT_BYTES
+from mapreduce.packing.specs.spec import InputFile, InputSplit, JobSpec, StepPlan
+from mapreduce.plan import MAX_TASKS, SAMPLE_SPLIT_BYTES
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.identities import Identified, Identity
 from mapreduce.records.inputs.names import PEERS, codec_of, shown
 from mapreduce.records.inputs.remarks import Remark, Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.system.plain_text import counted, size_text, some_of
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.client.connection import PATIENCE_S, RENEW_S, Client, Timeout
 from p2p.errors import NoPeerReached
 from p2p.files import machines
 from p2p.messages.own_files import ListOwnFiles, MachineRow, OwnFileRow, OwnFilesAre
 from p2p.transport.addresses import host_of
-
-__all__ = ["PeerSources"]
 
 LISTING_LIMIT_S = 600.0
 DIGESTS_LIMIT_S = 6 * 3600.0  # for a listing that reads all its files

@@ -8,8 +8,6 @@ from collections.abc import Callable
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import DelayLine
 
-__all__ = ["ProgressLines"]
-
 FIRST_LINE_S = 2.0
 LINE_EVERY_S = 5.0
 

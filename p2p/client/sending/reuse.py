@@ -24,7 +24,7 @@ from mapreduce.engines.kept.parts import Part, StepReuse, digest
 from mapreduce.engines.kept.reuse_planning import ReusePlan
 from mapreduce.engines.kept.steps import KeptJob
 from mapreduce.engines.kept.uses import plain_params
-from mapreduce.engines.protocol.record import JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.protocol.tallies import BAD_RECORDS, summed
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
@@ -48,8 +48,6 @@ from p2p.client.sending.kept import (
 from p2p.client.sending.kept_client import KeptClient
 from p2p.errors import PeerError
 from p2p.messages.jobs import JobView
-
-__all__ = ["SwarmReuse"]
 
 MAX_HOLDERS = 8
 

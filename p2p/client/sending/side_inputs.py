@@ -28,7 +28,6 @@ from mapreduce.records.inputs.split_planning import InputSource
 if TYPE_CHECKING:
     from p2p.client.sending.inputs import RingSources
 
-__all__ = ["side_inputs_of"]
 
 MAX_UNCACHED_BYTES = 1 << 20  # a spec is sent for every job, a blob only once
 

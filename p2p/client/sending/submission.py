@@ -25,10 +25,9 @@ from mapreduce.engines.local.warm import name_on_peers
 from mapreduce.engines.run_endings import note_trace
 from mapreduce.errors import InputError, UsageError
 from mapreduce.packing.specs.configuring import configured, for_swarm
-from mapreduce.packing.specs.options import RunOptions, output_style
+from mapreduce.packing.specs.options import RunOptions, SubmitOptions, output_style
 from mapreduce.packing.specs.size_limits import check_job
 from mapreduce.packing.specs.spec import JobCode
-from mapreduce.packing.specs.spec_building import SubmitOptions
 from mapreduce.packing.specs.step_inputs import paths_of_steps
 from mapreduce.packing.user_code.code import name_of
 from mapreduce.packing.user_code.environment import variables_of
@@ -58,7 +57,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.url_output import UrlOutput
     from p2p.messages.jobs import Submitted
 
-__all__ = ["SubmittedJob", "planned_reuse", "submit_job"]
 
 _JOB_ID = re.compile(r"[0-9a-f]{32}")
 

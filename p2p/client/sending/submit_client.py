@@ -54,8 +54,6 @@ from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.specs import spec_digest
 from p2p.reasons import BUSY_TEXTS, SubmitReason
 
-__all__ = ["InputsNotThere", "PerhapsSubmitted", "SubmissionRefused", "SubmitClient", "TooFewPeers"]
-
 LONGEST_PAUSE_S = 2.0
 SUBMIT_LIMIT_S = 3600.0
 AT_ONCE = 8

@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from mapreduce.errors import JobDefinitionError
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.jobs import Submitted
-
-__all__ = ["Unfit", "UnfitPeers", "submitted_to_fit_peers"]
 
 Unfit = tuple[tuple[NodeId, str], ...]
 """See `mapreduce.packing.specs.spec.JobPlan.unfit`."""

@@ -38,7 +38,6 @@ if TYPE_CHECKING:
     from p2p.client.blobs.releasing import MappedInput
     from p2p.client.job_client import JobClient
 
-__all__ = ["Upload", "send_blobs"]
 
 STOP_WAIT_S = 1.0  # a thread that waits for a silent peer ends by itself later
 ARRIVAL_CHECKS = 6  # the peer that we ask hears of new blocks a moment late

@@ -16,8 +16,6 @@ from mapreduce.records.outputs.detours import detour_line
 from mapreduce.system.own_secrets import own_mask
 from mapreduce.system.plain_text import size_text, some_of
 
-__all__ = ["UrlOutput"]
-
 
 class UrlOutput:
     """The output of one submission, at a URL that other machines may reach.

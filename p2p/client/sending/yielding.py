@@ -15,8 +15,6 @@ from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.planned import PlannedJob
 from p2p.client.resubmitting.rules import why_only_once
 
-__all__ = ["may_yield", "with_retention"]
-
 
 def with_retention(
     plan: JobPlan, job: PlannedJob, options: SubmitOptions, *, is_inner: bool = False

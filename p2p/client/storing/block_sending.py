@@ -48,8 +48,6 @@ from p2p.messages import files as f
 from p2p.reasons import FileReason
 from p2p.transfers.pace import QUEUE_S
 
-__all__ = ["BlockSender"]
-
 NUDGE_S = 1.0
 SILENCE_S = 4.0
 SATURATED_S = 0.3

@@ -19,8 +19,6 @@ from mapreduce.system.drafts import draft_in
 from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.whole_files import renamed
 
-__all__ = ["FetchedFiles", "whole_file"]
-
 # These bound the extra room that replacing takes, and what a killed process leaves behind.
 MAX_WAITING_FILES = 1000
 MAX_WAITING_BYTES = 64 << 20

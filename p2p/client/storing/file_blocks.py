@@ -17,8 +17,6 @@ from p2p.errors import FileRefused
 from p2p.messages.entries import Entry
 from p2p.storage.block_headers import header_in_order
 
-__all__ = ["FileBlocks"]
-
 
 class FileBlocks:
     """The blocks of the new file with this id.

@@ -19,8 +19,6 @@ from __future__ import annotations
 
 from math import inf
 
-__all__ = ["MOST_LANES", "LaneCount"]
-
 MOST_LANES = 4
 PERIOD_S = 2.0  # several windows, since acknowledgements come in bursts
 HOLD_S = 6.0

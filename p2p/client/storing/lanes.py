@@ -38,8 +38,6 @@ from p2p.client.storing.lane_count import MOST_LANES, LaneCount
 from p2p.messages.files import BlockOrigin
 from p2p.transfers.pace import WINDOW_BYTES, Flight, Pace
 
-__all__ = ["Block", "Lane", "Lanes"]
-
 FAST_LANES = 2
 MOST_WAITING = 32  # blocks, for each peer
 MOST_OFFERS = 16  # unanswered, in all

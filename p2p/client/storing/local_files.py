@@ -17,7 +17,7 @@ from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.incomplete_marks import unmark_incomplete
 from mapreduce.records.outputs.part_writing import writing
 from p2p.client.file_reading import FileLost
-from p2p.client.storing.fetched_files import FetchedFiles, whole_file
+from p2p.client.storing.fetched_files import FetchedFiles
 from p2p.client.storing.surplus_parts import find_surplus, remove_surplus
 from p2p.files.catalogue import why_no_name
 from p2p.packs import MAX_PACKED_FILES, is_packed
@@ -25,8 +25,6 @@ from p2p.packs import MAX_PACKED_FILES, is_packed
 if TYPE_CHECKING:
     from p2p.client.files import FileClient
     from p2p.messages.files import FileRow
-
-__all__ = ["directory_for", "fetch_below", "named_sources", "path_in", "refuse_existing", "whole_file"]
 
 
 def named_sources(

@@ -26,12 +26,11 @@ from typing import Any, BinaryIO, TypeVar
 
 import xxhash
 
-from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import DEFAULT_REPLICAS, FileClient, FileExists
 from p2p.client.storing.pack_puts import PACKED_BYTES, in_packs, put_pack
 from p2p.errors import PeerError
 from p2p.messages.entries import Entry
-
-__all__ = ["SMALL_BYTES", "ToPut", "put_all", "remove_all", "side_by_side"]
 
 AT_A_TIME = 16
 SMALL_BYTES = 1 << 20

@@ -23,7 +23,6 @@ from p2p.packs import MAX_PACKED_FILES, new_pack, packed_id
 if TYPE_CHECKING:
     from p2p.client.storing.many_files import ToPut
 
-__all__ = ["PACKED_BYTES", "in_packs", "put_pack"]
 
 PACK_BYTES: Final = 4 << 20
 PACKED_BYTES: Final = 256 << 10  # of the largest file in a pack

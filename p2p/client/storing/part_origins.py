@@ -13,8 +13,6 @@ from p2p.blocks import AFTER_BYTES, BLOCK_BYTES, block_bytes_for
 from p2p.messages.files import BlockOrigin
 from p2p.messages.jobs import PartRow
 
-__all__ = ["BlockDigests", "Nearby"]
-
 
 class BlockDigests(NamedTuple):
     """The digests of a block alone, for the file's entry, and with the bytes around it, for its segment."""

@@ -24,8 +24,6 @@ from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.plain_text import counted, plain, some_of
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["Surplus", "find_surplus", "remove_surplus"]
-
 _SUCCESS = "_SUCCESS"
 
 
@@ -112,7 +110,7 @@ def remove_surplus(surplus: Surplus, markers: Collection[str]) -> None:
 
 def _save(files: list[Path]) -> str:
     """Give files a second name in the trash, and return the command that restores them."""
-    from p2p.client.trash import Trash
+    from p2p.client.trash.pool_trash import Trash
     from p2p.client.trash.runs import OpenRun
     from p2p.client.user_files.named_paths import AnchoredPath
 

@@ -17,8 +17,6 @@ from p2p.blocks import AFTER_BYTES
 from p2p.errors import FileRefused
 from p2p.messages.entries import Entry
 
-__all__ = ["VerifiedBlocks"]
-
 
 class VerifiedBlocks:
     """The blocks of `entry`, read from a `source` that should have the same content."""

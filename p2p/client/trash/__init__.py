@@ -22,7 +22,3 @@ module       does
 *Safety.* A file gets its name in the trash, and its line in the journal, before it loses its own name. So it
 has one of the two whenever the process dies. An original of the last seven days goes only with a warning.
 """
-
-from p2p.client.trash.pool_trash import Trash
-
-__all__ = ["Trash"]

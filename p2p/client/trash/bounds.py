@@ -23,8 +23,6 @@ from dataclasses import dataclass
 
 from p2p.client.trash.journal import Bin, Run
 
-__all__ = ["MAX_AGE_S", "MAX_BYTES", "BinUse", "for_room", "surplus"]
-
 MAX_AGE_S = 7 * 24 * 3600
 MAX_BYTES = 5 << 30
 

@@ -29,8 +29,6 @@ from mapreduce.system.whole_files import entries_below, renamed, write_bytes
 from p2p.client.trash.stores import home_stores, is_own_folder, remove_empty
 from p2p.client.user_files.named_paths import AnchoredPath
 
-__all__ = ["RUN_NAME", "Bin", "Item", "ItemKind", "Run", "all_runs", "remove_orphans"]
-
 RUN_NAME = re.compile(r"\d{4}-\d\d-\d\d_\d{6}\.\d{6}")
 _HEADER = "run"
 _BINS = ("originals", "later")

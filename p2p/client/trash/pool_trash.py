@@ -22,8 +22,6 @@ from p2p.client.trash.stores import Stores
 from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.messages.shares import FOLDER
 
-__all__ = ["Trash", "item_of"]
-
 FILE_BYTES = 4096  # what a file costs besides its content
 
 

@@ -28,8 +28,6 @@ from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.client.user_files.writing import Occupant, StagedFile
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["Restored", "newer_work", "originals_at", "restore"]
-
 
 @dataclass(slots=True)
 class Restored:

@@ -22,8 +22,6 @@ from p2p.client.trash.journal import Bin, Item, ItemKind, Run
 from p2p.client.trash.stores import home_stores
 from p2p.client.user_files.disks import disks_above
 
-__all__ = ["OpenRun", "end_runs", "new_run", "run_in"]
-
 MAX_MADE = 1_000_000  # further files of peers count as originals for the next pool, which is safe
 MAX_COMMAND_CHARS = 200
 

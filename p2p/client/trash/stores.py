@@ -25,8 +25,6 @@ from mapreduce.system.sharing.copying import copy_to_new
 from mapreduce.system.sharing.paths import is_below, with_parents
 from p2p.client.user_files.named_paths import AnchoredPath
 
-__all__ = ["OLD_TRASH", "Stores", "has_room", "home_stores", "is_in_trash", "is_own_folder", "remove_empty"]
-
 OLD_TRASH = ".ringreduce/trash"
 LEAST_FREE_BYTES = 1 << 30  # or a twentieth of a small disk
 MAX_COPIED_BYTES = 5 << 30  # by one pool, from other disks to the home store

@@ -22,8 +22,6 @@ from p2p.client.trash.runs import new_run
 from p2p.client.trash.stores import OLD_TRASH, Stores
 from p2p.client.user_files.named_paths import AnchoredPath
 
-__all__ = ["take_over"]
-
 
 def take_over(project: str, warn: Callable[[str, str], None]) -> None:
     """Empty a project's old trash, if it has one. Folders with other names stay."""

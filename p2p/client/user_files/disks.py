@@ -29,8 +29,6 @@ from mapreduce.system.mount_table import TABLE, mounts
 from mapreduce.system.sharing.paths import SharedPaths, is_below
 from p2p.client.user_files.named_paths import NamedPaths
 
-__all__ = ["Disks", "MountWatch", "disks_above", "disks_of", "is_mounted"]
-
 
 def disks_of(shared: SharedPaths) -> dict[str, bytes]:
     """Return the mount points above and below the shared paths, each with its row of the table."""

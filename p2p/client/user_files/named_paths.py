@@ -27,8 +27,6 @@ from functools import cache
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to
 from p2p.messages.shares import Link
 
-__all__ = ["AnchoredPath", "NamedPaths"]
-
 _FOLDER_FLAGS = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW
 
 

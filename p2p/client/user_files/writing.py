@@ -32,22 +32,6 @@ from mapreduce.system.whole_files import discard, link_or_move
 from p2p.client.user_files.named_paths import AnchoredPath, NamedPaths
 from p2p.messages.shares import ABSENT, FOLDER, SPECIAL
 
-__all__ = [
-    "Occupant",
-    "StagedFile",
-    "finish_move",
-    "has_other_mode",
-    "is_bare",
-    "is_leftover",
-    "is_temporary",
-    "look_at",
-    "make_folder",
-    "remove_bare_folder",
-    "set_attributes",
-    "sibling_name",
-    "unlink",
-]
-
 MAX_STEM_BYTES = 200  # leaves room for a suffix within the usual 255
 _TEMPORARY = re.compile(r"\.ringreduce-(?P<host>[0-9a-f]{8})-(?P<pid>\d{1,9})-[0-9a-f]{12}\.part")
 _HOST = f"{zlib.crc32(os.fsencode(socket.gethostname())):08x}"  # other machines may mount the folder

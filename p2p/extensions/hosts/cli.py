@@ -22,7 +22,6 @@ if TYPE_CHECKING:
     from p2p.extensions.hosts.ring import LockedRing, Wishes
     from p2p.transport.saved_ring import SavedHost, SavedRing
 
-__all__ = ["down", "up"]
 
 _PEER_OPTIONS = ("slots", "memory", "max_disk", "max_cache", "repair_after", "profile")
 _quiet_option = click.option("-q", "--quiet", is_flag=True, help="Print only warnings and errors.")
@@ -243,7 +242,7 @@ def _ring(given: dict[str, Any], quiet: bool, *, may_create: bool) -> LockedRing
     from p2p.errors import KeysMissing, KeysUnusable
     from p2p.extensions.hosts.ring import LockedRing
     from p2p.transport import keys, saved_ring
-    from p2p.transport.zmq_transport import new_key_pair
+    from p2p.transport.zmq_sockets import new_key_pair
 
     source = key_source(given["keys"], given["cluster"])
     if not may_create and not saved_ring.load(source.path).hosts:

@@ -19,8 +19,6 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-__all__ = ["CORE", "STACKS", "BuildFailed", "Extension", "provide"]
-
 BUILD_LIMIT_S = 80.0  # both builds must end within `p2p.extensions.hosts.login.ANSWER_LIMIT_S`
 
 

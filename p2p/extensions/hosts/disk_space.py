@@ -8,8 +8,6 @@ from mapreduce.system.plain_text import size_text
 from p2p.storage.disk import LOW_FREE_BYTES
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["report_space"]
-
 
 def report_space(
     host: SavedHost, free_bytes: int, tell: Callable[[str], None], warn: Callable[[str], None]

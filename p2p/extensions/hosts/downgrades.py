@@ -9,8 +9,6 @@ from mapreduce.system.plain_text import some_of
 from membership.features import RELEASE
 from p2p.extensions.hosts.fleet import Fleet
 
-__all__ = ["check_downgrade"]
-
 
 def check_downgrade(fleet: Fleet, *, is_wanted: bool) -> None:
     """Name the hosts whose peers run a later release, or last ran one. Call it before any host is changed.

@@ -29,8 +29,6 @@ from p2p.transport.addresses import HostPort, parse_address
 from p2p.transport.keys import KeySet
 from p2p.transport.saved_ring import SavedHost, SavedRing
 
-__all__ = ["MAX_HOSTS", "ROUTES_FILE", "Fleet", "Host"]
-
 MAX_HOSTS = 64
 ROUTES_FILE = "routes.json"
 

@@ -10,8 +10,6 @@ from p2p.client.jobs import ID_CHARS
 from p2p.jobs.knowledge import MAX_ROWS
 from p2p.messages.jobs import JobRow
 
-__all__ = ["every_job", "unfinished_work"]
-
 
 def every_job(client: JobClient, prefix: str = "") -> list[JobRow]:
     """Return the jobs whose ids begin with `prefix`, youngest first."""

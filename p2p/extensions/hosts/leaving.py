@@ -32,8 +32,6 @@ from p2p.transport import tunnel
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["confirm_end_of_work", "declare_lost", "hand_over", "wake"]
-
 VERDICT_LIMIT_S = 20.0  # for the ring to notice a loss
 LOGIN_LIMIT_S = 20.0
 

@@ -37,17 +37,6 @@ from p2p.transport.saved_ring import SavedHost
 from p2p.transport.slow_logins import SlowLogin
 from p2p.transport.ssh import is_master_open, last_words, settings_of, ssh_command, through
 
-__all__ = [
-    "LOCALHOST",
-    "Approach",
-    "HostFailed",
-    "Login",
-    "NeedsPerson",
-    "NoPython",
-    "is_local",
-    "send_python",
-]
-
 ANSWER_LIMIT_S = 180.0  # above the agent's own limits
 MIN_UPLOAD_BYTES_PER_S = 20_000
 LOCALHOST = "localhost"

@@ -8,8 +8,6 @@ from p2p.extensions.hosts.fleet import Fleet, Host
 from p2p.extensions.hosts.login import HostFailed
 from p2p.transport.addresses import HostPort, parse_address
 
-__all__ = ["choose_addresses", "hold_ports", "probe_links", "probe_ports"]
-
 
 def choose_addresses(fleet: Fleet) -> None:
     """Give each host the IP address by which the others reach it."""

@@ -41,8 +41,6 @@ from mapreduce.system.warning_lines import warn
 from p2p.errors import BadConfig
 from p2p.extensions.hosts.login import HostFailed
 
-__all__ = ["Bundle", "Packages"]
-
 
 @dataclass(frozen=True, slots=True)
 class Bundle:

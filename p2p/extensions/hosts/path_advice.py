@@ -14,8 +14,6 @@ from mapreduce.system.sharing.readonly_paths import configured_readonly, with_re
 from p2p.extensions.hosts.fleet import Host
 from p2p.extensions.hosts.login import is_local
 
-__all__ = ["report_paths"]
-
 
 def report_paths(host: Host, warn: Callable[[str], None]) -> None:
     """Name the command that would let a host show the project and what its settings share. Run nothing."""

@@ -30,8 +30,6 @@ from mapreduce.packing.user_code.versions import PYTHON, Platform, own_platform,
 from mapreduce.system.commands import captured
 from p2p.transport.ssh import last_words
 
-__all__ = ["NotAvailable", "Pythons"]
-
 FETCH_LIMIT_S = 1800.0
 _UNUSED = re.compile(
     r"(site|dist)-packages|config-.*|test|idlelib|ensurepip|turtledemo|sitecustomize\.py|EXTERNALLY-MANAGED"

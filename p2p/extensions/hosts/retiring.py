@@ -28,8 +28,6 @@ from p2p.messages import jobs as q
 from p2p.messages.ring import AskDrain, DrainIs
 from p2p.transport.keys import KeySet
 
-__all__ = ["DataWouldBeLost", "Retirement"]
-
 SETTLE_LIMIT_S = 8.0  # peers compare their lists of names and blocks every 5 s
 TELL_EVERY_S = 5.0
 

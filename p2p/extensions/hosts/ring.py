@@ -61,8 +61,6 @@ from p2p.transport import saved_ring, tunnel
 from p2p.transport.keys import KEY_FILE, KeySet
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["LockedRing", "Wishes"]
-
 JOIN_LIMIT_S = 30.0
 
 

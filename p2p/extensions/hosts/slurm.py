@@ -32,9 +32,7 @@ from p2p.transport.addresses import HostPort, outbound_host, resolve
 from p2p.transport.keys import Token, generate
 from p2p.transport.saved_ring import SLURM_RING
 from p2p.transport.ssh import last_words
-from p2p.transport.zmq_transport import new_key_pair
-
-__all__ = ["cpus_per_node", "slurm_ring"]
+from p2p.transport.zmq_sockets import new_key_pair
 
 START_LIMIT_S = 180.0
 STOP_LIMIT_S = 40.0

@@ -40,8 +40,6 @@ from p2p.transport.peer_routes import SshPeer, SshRoutes, login_options
 from p2p.transport.saved_ring import SavedHost, Sshd
 from p2p.transport.ssh import last_words, settings_of
 
-__all__ = ["IDENTITY_FILE", "SshAccess", "store_identity"]
-
 IDENTITY_FILE = "ssh_key"
 PINS_FILE = "known_hosts"
 _KEY_REFUSED = (

@@ -54,8 +54,6 @@ from p2p.transport.peer_routes import SshRoutes
 from p2p.transport.saved_ring import SavedHost, SavedRing
 from p2p.transport.ssh import check_host
 
-__all__ = ["TakenUp", "digest_of", "follow_hosts", "leave_copies", "meet_hosts"]
-
 _NOT_OPTIONS = ("--listen", "--advertise", "--bulk-port", "--working-folder", "--ssh-routes")
 
 

@@ -12,8 +12,6 @@ from p2p.extensions.hosts.login import is_local
 from p2p.transport.addresses import parse_address
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["leave_out_trial_ring", "mark_trial_ring"]
-
 
 def mark_trial_ring(fleet: Fleet, named: Collection[str]) -> None:
     """Let the command leave out a peer on loopback, if it names other hosts."""

@@ -9,8 +9,6 @@ from p2p.extensions.hosts.login import HostFailed
 from p2p.extensions.hosts.ssh_access import SshAccess
 from p2p.transport.saved_ring import SavedHost
 
-__all__ = ["Undoing"]
-
 
 class Undoing:
     """Undoes a failed `up`. Make it before the command changes any setting.

@@ -40,8 +40,6 @@ from p2p.errors import PeerError
 from p2p.extensions.hosts.fleet import Fleet, Host
 from p2p.extensions.hosts.job_lists import unfinished_work
 
-__all__ = ["check_jobs", "hold_back", "is_change_due", "outdated_hosts"]
-
 MAX_NAMED_JOBS = 10
 
 

@@ -23,8 +23,6 @@ from p2p.extensions.streaming.cli import chosen_peers, engine_options, run_job
 if TYPE_CHECKING:
     from argparse import Namespace
 
-__all__ = ["mrjob"]
-
 
 @dataclass(frozen=True)
 class _Launcher:

@@ -24,8 +24,6 @@ from mapreduce.system.sharing.readonly_paths import configured_readonly, readonl
 from p2p.cli.options import PEER_DEFAULT_HELP, choose_ring, key_options, token_option
 from p2p.extensions.stand_in.python_start import sitecustomize
 
-__all__ = ["python"]
-
 _OF_THE_SESSION = (
     *("env", "send_imports", "task_timeout_s", "max_runtime_s", "priority", "replicas", "resubmit"),
     *("url_only", "memory_bytes", "temp_dir"),

@@ -21,8 +21,6 @@ from mapreduce.records.inputs.remarks import hidden_in
 from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
 from p2p.cli.options import ring_of_up
 
-__all__ = ["chosen_peers", "engine_options", "run_job", "streaming"]
-
 # Options of `submit` and `run` that say where and how a job runs, not what it does.
 _ENGINE_OPTIONS = (
     *("workers", "split_size", "memory", "temp_dir", "quiet", "report", "overwrite", "hidden"),

@@ -35,8 +35,6 @@ from p2p.blobs import is_blob
 from p2p.blocks import RingPath, is_file_id
 from p2p.storage.store import Store
 
-__all__ = ["BlobCache"]
-
 GRACE_S = 10.0  # a block may arrive before its lease does
 IDLE_LIMIT_S = 24 * 3600.0
 UNKNOWN_JOBS_S = 7 * 24 * 3600.0

@@ -30,7 +30,8 @@ from mapreduce.records.inputs.partial_files import BlockDamaged, BlockNotHere, P
 from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.system.whole_files import create_private
 from p2p.blobs import Extent
-from p2p.blocks import MAX_BLOCKS, RingPath, attempt_of
+from p2p.blocks import RingPath, attempt_of
+from p2p.bounds import MAX_BLOCKS
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -38,8 +39,6 @@ from p2p.files.block_replicator import BlockReplicator
 from p2p.storage.pieces import pieces_here
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
-
-__all__ = ["ExtentCopies", "ExtentCopy", "Target"]
 
 BLOBS_AT_A_TIME = 8  # of one copy
 FETCHES_AT_A_TIME = 16  # of one blob; a holder's transfers take turns, so more would all be late

@@ -50,8 +50,6 @@ from p2p.blocks import attempt_of
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 
-__all__ = ["RELEASE_S", "MappedBlocks"]
-
 RELEASE_S: Final = 20.0
 
 

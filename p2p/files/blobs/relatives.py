@@ -22,15 +22,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blobs import family_of
 from p2p.blocks import attempt_of
 from p2p.files.holdings import Holdings
 from p2p.storage.file_ranges import FileRange
 from p2p.storage.segments import FILE_STAGE, DamagedSegment, read_header
 from p2p.storage.store import Store
-
-__all__ = ["EqualBlock", "equal_block", "held_of_families"]
 
 MOST_EXAMINED = 8  # of a block's relatives, the latest first
 

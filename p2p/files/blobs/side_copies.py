@@ -23,8 +23,6 @@ from p2p.files.blobs.extent_copies import ExtentCopies, ExtentCopy, Target
 from p2p.files.blobs.table_copies import TableCopies
 from p2p.storage.job_files import JobFiles, OpenedJob
 
-__all__ = ["SideCopies"]
-
 
 @dataclass(slots=True)
 class _Copying:

@@ -43,8 +43,6 @@ from p2p.files.blobs.extent_copies import COPY_BYTES, Target
 from p2p.storage.removals import Removals
 from p2p.storage.spares import Spares
 
-__all__ = ["TableCopies"]
-
 REVIEW_EVERY_S = 5.0
 
 

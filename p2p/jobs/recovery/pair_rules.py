@@ -85,37 +85,17 @@ from random import Random
 from msgspec import Struct
 
 from mapreduce.engines.protocol.generations import LEAST_LEAP
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.packing.specs.bounds import Hex, JobId
 from mapreduce.packing.specs.spec import JobPlan
-from membership.bounds import Few, MaybeNode, UInt
-from membership.consensus.register import AcceptorId, Group, Record
-from membership.view import Member, NodeId, Status, View
+from membership.bounds import Few, MaybeNode, NodeId, UInt
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, Record
+from membership.view import Member, Status, View
 from p2p.messages.keys import ALONE_META, DISK_META, GIVEN_UP_META
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind
-
-__all__ = [
-    "PAIR_KINDS",
-    "REPLACED",
-    "Move",
-    "Standing",
-    "counted_dead",
-    "counted_peers",
-    "death_mark",
-    "forms_pairs",
-    "generation_after",
-    "given_up",
-    "hides_result",
-    "is_present",
-    "may_replace",
-    "obstacle",
-    "on_meeting",
-    "result_digest",
-    "unseen",
-    "waits_when_alone",
-    "was_one_of_two",
-]
 
 REPLACED = "replaced"
 """The kind of event that names the digest of a result or a spec that a merge has dropped."""

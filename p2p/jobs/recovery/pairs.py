@@ -31,15 +31,18 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.change_kinds import Cancel
 from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.generations import MAX_GENERATION, is_another_generation, restarted
-from mapreduce.engines.protocol.record import MAX_EVENTS, EventRecord, JobRecord
+from mapreduce.engines.protocol.outcome import EventRecord
+from mapreduce.engines.protocol.record import MAX_EVENTS, JobRecord
 from mapreduce.engines.ring.leader.job_endings import dissolve_of
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.tasks.noticing import notices
-from membership.consensus.acceptor import Vote
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
+from membership.consensus.register import Group, GroupPlace, Record
 from membership.consensus.tally import replayed
-from membership.view import Member, NodeId, Status
+from membership.consensus.vote_format import Vote
+from membership.view import Member, Status
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -51,8 +54,6 @@ from p2p.jobs.recovery.pair_rules import Move, Standing
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.keys import GIVEN_UP_META, JOB_KEY, nodes_of
 from p2p.messages.results import AskResultCopies, KeepRecord, TimeIsOver
-
-__all__ = ["JobPairs"]
 
 LOOK_S = 1.0
 BUSY_LOOK_S = 0.1  # while more than `MAX_AT_A_TIME` jobs need something

@@ -14,15 +14,12 @@ from dataclasses import dataclass
 from msgspec import Struct
 
 from mapreduce.packing.specs.bounds import Hex, JobId
-from membership.bounds import Few, MaybeNode, UInt
+from membership.bounds import Few, MaybeNode, NodeId, UInt
 from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.register import NO_BALLOT, Ballot, Group, Record, majority
-from membership.view import NodeId
 from p2p.messages.keys import nodes_of
 from p2p.messages.roles import Role
 from p2p.messages.wire import Kind
-
-__all__ = ["VOTE_KINDS", "AskVote", "Left", "Refusal", "VoteIs", "find"]
 
 
 class AskVote(Struct, frozen=True, kw_only=True, array_like=True):

@@ -52,8 +52,8 @@ from mapreduce.engines.protocol.generations import MAX_GENERATION, next_generati
 from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import born
 from mapreduce.engines.ring.worker.worker import Worker
+from membership.bounds import NodeId
 from membership.consensus.register import Group, Record
-from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.registers import JobRegisters
@@ -68,8 +68,6 @@ from p2p.messages.restarts import JobRestarted, RestartJob
 from p2p.messages.specs import spec_digest
 from p2p.storage.store import Store
 from p2p.transport.interface import Connection
-
-__all__ = ["JobRestarts"]
 
 AGAIN_S = 1.0
 ANSWER_LIMIT_S = 8.0

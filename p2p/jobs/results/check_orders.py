@@ -12,7 +12,7 @@ from math import inf
 
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.files.block_replicator import BlockReplicator
 from p2p.files.replication import Copy, Drop, Item, Peers, Wait, decide
@@ -20,8 +20,6 @@ from p2p.jobs.results.check_schedule import CheckSchedule
 from p2p.jobs.results.result_peers import ResultPeers, part_key
 from p2p.jobs.results.result_state import Check, ResultState
 from p2p.messages import results as r
-
-__all__ = ["CheckOrders"]
 
 ORDER_AGAIN_S = 5.0
 ROOM_AGAIN_S = 60.0

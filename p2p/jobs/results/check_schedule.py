@@ -12,8 +12,6 @@ from p2p.core.deadlines import Deadlines
 from p2p.jobs.results.result_peers import ResultPeers
 from p2p.jobs.results.result_state import Check, ResultState
 
-__all__ = ["REST_S", "RETRY_S", "SETTLE_S", "CheckSchedule"]
-
 SETTLE_S = 0.5
 REST_S = 10.0
 RETRY_S = 2.0

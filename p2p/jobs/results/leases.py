@@ -15,11 +15,9 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Final
 
-from mapreduce.packing.specs.bounds import MAX_STEPS
+from mapreduce.plan import MAX_STEPS
 from p2p.storage.segments import DamagedSegment
 from p2p.storage.store import Store
-
-__all__ = ["LEASE_STAGE", "Leases"]
 
 LEASE_STAGE: Final = 3 * MAX_STEPS  # no job has so many stages
 # A lease is written a little longer than was asked, so that a loop does not write one in every round.

@@ -71,14 +71,15 @@ from typing import Protocol
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import DropJob
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.specs.spec import MAX_TTL_S, JobPlan
 from mapreduce.plan import DEFAULT_KEEP_TTL_S
 from mapreduce.system.failpoints import failpoint
-from membership.consensus.acceptor import Vote
 from membership.consensus.register import NO_BALLOT, GroupPlace
+from membership.consensus.vote_format import Vote
 from p2p.blocks import is_file_id
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
@@ -94,8 +95,6 @@ from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.storage.segments import SPEC_STAGE
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
-
-__all__ = ["NEEDED_AGAIN_S", "JobLifetimes", "Remains"]
 
 ORPHAN_S = JobsConfig().forget_s
 BARE_SPEC_S = 3600.0  # usually of a refused submission, and private; a job's keepers can send it again

@@ -17,8 +17,6 @@ from p2p.messages.specs import pack_spec, unpack_spec
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment
 from p2p.storage.store import Store
 
-__all__ = ["strip_spec"]
-
 
 def strip_spec(store: Store, job: str) -> bool:
     """Replace each copy of a job's spec that has variables or inputs. Return False if that must wait."""

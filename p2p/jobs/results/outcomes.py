@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.ring.leader.job_endings import dissolve_of
 from mapreduce.engines.ring.worker.worker import Worker
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable
@@ -17,8 +17,6 @@ from p2p.jobs.knowledge import FinalRecords
 from p2p.jobs.results.lifetimes import JobLifetimes
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.results import TimeIsOver
-
-__all__ = ["JobOutcomes"]
 
 
 @dataclass(frozen=True, slots=True)

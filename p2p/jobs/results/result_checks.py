@@ -11,11 +11,12 @@ from dataclasses import dataclass
 from math import inf
 
 from mapreduce.engines.protocol.generations import is_another_generation
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.core.table import JobTable
 from p2p.files.block_replicator import BlockReplicator
@@ -28,8 +29,6 @@ from p2p.jobs.results.result_holder import ResultHolder
 from p2p.jobs.results.result_peers import ResultPeers
 from p2p.jobs.results.result_state import Check, Part, ResultState
 from p2p.messages import results as r
-
-__all__ = ["ResultChecks"]
 
 ANSWER_LIMIT_S = 5.0
 SEND_LIMIT_S = 60.0

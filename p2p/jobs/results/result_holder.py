@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from mapreduce.engines.protocol.stages import StageGraph
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.table import JobTable
@@ -24,8 +24,6 @@ from p2p.storage.store import Store
 from p2p.storage.suspects import Suspects
 from p2p.transfers.bulk import BulkEvent, Sent
 from p2p.transfers.outgoing import Transfers
-
-__all__ = ["ResultHolder"]
 
 MAX_REASON_CHARS = 1_000
 MAX_CALM = 2  # copies at a time

@@ -18,7 +18,7 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from p2p.blocks import RING
 from p2p.core.context import Context
 from p2p.core.deadlines import Deadlines
@@ -29,8 +29,6 @@ from p2p.files.outputs import DUE_FOR_S, is_due, was_published
 from p2p.files.service import RingFiles
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.deliveries import Deliver, DeliveryIs, Publishing
-
-__all__ = ["ResultOutputs"]
 
 FIRST_S: Final = 2.0
 POSTPONED_S: Final = 5.0

@@ -10,16 +10,14 @@ from dataclasses import dataclass
 
 from mapreduce.engines.ring.replicas.broken_disks import broken_disks
 from mapreduce.engines.ring.replicas.placement import can_work
+from membership.bounds import NodeId
 from membership.consensus.register import majority
-from membership.view import NodeId
 from p2p.core.context import Context
 from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable
 from p2p.files.block_replicator import BlockReplicator
 from p2p.jobs.results.result_state import Process, ResultState
 from p2p.messages.keys import JOB_KEY
-
-__all__ = ["ResultPeers", "part_key"]
 
 STAGGER_S = 1.0
 MAX_GUESSED_HOLDERS = 12

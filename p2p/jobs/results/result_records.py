@@ -43,8 +43,6 @@ from p2p.messages.leader_worker import pack_record, unpack_record
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment
 from p2p.storage.store import Store
 
-__all__ = ["ResultRecords"]
-
 MAX_CACHED = 1_024
 FIRST_NUMBER = SPEC_ATTEMPT + 1  # the spec is stored in the same stage
 

@@ -61,9 +61,9 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from math import inf
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.replicas.placement import can_work
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.registers import JobRegisters
@@ -80,8 +80,6 @@ from p2p.jobs.results.result_holder import ResultHolder
 from p2p.jobs.results.result_peers import ResultPeers
 from p2p.jobs.results.result_state import Process, ResultState
 from p2p.messages import results as r
-
-__all__ = ["ResultReplicator"]
 
 FIRST_CHECK_S = 1.0
 QUEUE_PAUSE_S = 0.2

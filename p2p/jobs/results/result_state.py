@@ -8,10 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from math import inf
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages import results as r
-
-__all__ = ["Check", "Part", "Process", "ResultState"]
 
 Process = tuple[NodeId, int]
 """A peer and its session."""

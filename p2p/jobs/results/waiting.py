@@ -14,8 +14,6 @@ from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.plan import LAUNCH_STEP
 from mapreduce.reports.traces.session_names import session_job_in
 
-__all__ = ["FOR_GOOD_S", "is_inner", "stays_until_fetched"]
-
 FOR_GOOD_S: Final = 100 * 365 * 86400.0  # messages carry only finite times
 _OF_LAUNCH: Final = re.compile(r", launch [0-9a-f]{12}$")  # see `p2p.client.sending.launched`
 

@@ -38,7 +38,7 @@ from typing import Final
 from mapreduce.engines.protocol.earlier_releases import is_of_earlier_release
 from mapreduce.engines.ring.replicas.placement import can_work
 from mapreduce.packing.specs.job_sizes import is_small
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
 from p2p.core.part import JobPart
@@ -49,8 +49,6 @@ from p2p.jobs.leading import JobLeading
 from p2p.messages.inquiries import FetchSegment
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT, nodes_of
 from p2p.storage.segments import SPEC_STAGE
-
-__all__ = ["MAX_BEGUN_JOBS", "JobAdmission"]
 
 MAX_BEGUN_JOBS: Final = 8
 """So many small jobs, and so many large ones, does a peer lead at once."""

@@ -40,11 +40,10 @@ from random import Random
 from typing import NamedTuple
 
 from mapreduce.engines.protocol.generations import LEAST_LEAP
-from membership.consensus.register import AcceptorId
-from membership.view import Member, NodeId, Status, View
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.view import Member, Status, View
 from p2p.jobs.recovery.pair_rules import counted_peers, generation_after, unseen, waits_when_alone
-
-__all__ = ["Beginning", "Known", "beginning", "refusal"]
 
 _LEAPS = range(128, 8_192)  # above every generation in which a branch begins
 

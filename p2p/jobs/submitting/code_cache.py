@@ -51,8 +51,6 @@ from p2p.messages.entries import Entry
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
 
-__all__ = ["CODE_ARCHIVE", "CodeCache"]
-
 CODE_ARCHIVE = "parcel.zip"
 CODE_ARCHIVE_TTL_S = 7 * 24 * 3600.0
 GRACE_S = 20.0  # a loop of jobs should not send its code archive in every round

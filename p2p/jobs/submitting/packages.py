@@ -67,8 +67,6 @@ from p2p.messages.entries import Entry
 from p2p.reasons import LOST
 from p2p.storage.job_files import JobFiles, OpenedJob
 
-__all__ = ["JobPackages", "Standing", "State"]
-
 POLL_S = 0.02
 RETRY_S = 5.0
 MAX_LOSSES = 64

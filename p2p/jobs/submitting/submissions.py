@@ -49,8 +49,10 @@ from mapreduce.engines.ring.replicas.placement import holders_ring, why_no_holde
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import JobPlan, job_id_of
 from mapreduce.system.failpoints import failpoint
-from membership.consensus.register import AcceptorId, Group, Record
-from membership.view import NodeId, View
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, Record
+from membership.view import View
 from p2p.core.context import Context
 from p2p.core.part import JobPart
 from p2p.core.registers import JobRegisters
@@ -70,8 +72,6 @@ from p2p.messages.leader_worker import pack_record
 from p2p.messages.specs import spec_digest, unpack_spec
 from p2p.reasons import SubmitReason
 from p2p.transport.interface import Connection
-
-__all__ = ["JobSubmissions", "OpenSubmissions"]
 
 MAX_PEERS_TOLD = 32
 MAX_WARNING_CHARS = 1_024

@@ -13,8 +13,6 @@ from p2p.messages import jobs as q
 from p2p.messages.specs import MAX_SPEC_BYTES, spec_digest
 from p2p.transfers.chunk_codec import decompress
 
-__all__ = ["Uploads"]
-
 MAX_UPLOADS = 16
 MAX_UPLOAD_BYTES = MAX_SPEC_BYTES
 UPLOAD_IDLE_S = 60.0

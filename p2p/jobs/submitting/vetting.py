@@ -23,8 +23,7 @@ from itertools import accumulate
 from math import inf
 from typing import NamedTuple
 
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.protocol.report_limits import MAX_MESSAGE_CHARS, plain
 from mapreduce.errors import Cause, JobError
 from mapreduce.packing.specs.environments import differences
@@ -34,7 +33,7 @@ from mapreduce.records.inputs.identities import Identified
 from mapreduce.records.inputs.names import is_url
 from mapreduce.system.failpoints import failpoint
 from mapreduce.tasks.common.orders import TaskError
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import RING
 from p2p.core.arrivals import JobArrivals
 from p2p.core.context import Context
@@ -52,8 +51,6 @@ from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import SPEC_STAGE, DamagedSegment, Located
 from p2p.storage.store import Store
 from p2p.tasks.runner import TaskRunner
-
-__all__ = ["CONTESTED", "VET_LIMIT_S", "JobVetting", "extra_time_s", "sendable", "stored_spec"]
 
 VET_LIMIT_S = 10.0
 BUILD_WAIT_S = 4.0

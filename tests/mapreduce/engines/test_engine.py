@@ -12,7 +12,7 @@ import ringreduce as rr
 from mapreduce.engines.engine import Engine, OtherCluster, Ring, ThisMachine, engine_for
 from p2p.client.ring_engine import RingEngine
 from p2p.transport.keys import generate, store
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 
 def ones(line: str) -> Iterator[tuple[str, int]]:

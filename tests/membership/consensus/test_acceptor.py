@@ -10,7 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import structs
 
-from membership.consensus.acceptor import Acceptor, Vote, decode_vote, encode_vote
+from membership.bounds import NodeId
+from membership.consensus.acceptor import Acceptor
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import RegisterEffect, Save, SendTo
 from membership.consensus.messages import (
@@ -26,8 +27,8 @@ from membership.consensus.messages import (
     Unborn,
 )
 from membership.consensus.register import NO_BALLOT, Ballot, Group, GroupPlace, Record
+from membership.consensus.vote_format import Vote, decode_vote, encode_vote
 from membership.errors import DamagedVote
-from membership.view import NodeId
 from tests.membership.bench import acceptor, members
 
 ME = acceptor(0)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+from membership.bounds import NodeId
 from membership.consensus.messages import AskHearing, Prepare
-from membership.view import NodeId
 from tests.membership.bench import KEY, Bench, lead
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import (
     SendTo,
@@ -12,7 +13,6 @@ from membership.consensus.effects import (
 from membership.consensus.election import Election, Phase, Stand, StepDown
 from membership.consensus.messages import AskHearing, Hearing, Heartbeat
 from membership.consensus.register import Ballot, Fence, GroupPlace
-from membership.view import NodeId
 from tests.membership.bench import members
 
 CONFIG = LOCAL_REGISTER

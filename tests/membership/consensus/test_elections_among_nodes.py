@@ -7,6 +7,7 @@ from math import inf
 import pytest
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import (
     Committed,
@@ -18,7 +19,6 @@ from membership.consensus.effects import (
 )
 from membership.consensus.messages import AskHearing, Prepare, Promise
 from membership.consensus.register import GroupPlace, Record
-from membership.view import NodeId
 from tests.membership.bench import Bench, acceptor, append, members
 
 CONFIG = LOCAL_REGISTER

@@ -10,11 +10,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.consensus.effects import Committed, Founded, GroupChanged, Leads, QuorumLost
 from membership.consensus.messages import Accept, Birth, Prepare
 from membership.consensus.register import Group, GroupPlace, Record
 from membership.errors import InvalidGroup
-from membership.view import NodeId
 from tests.membership.bench import KEY, Bench, acceptor, append, lead, members, to
 
 

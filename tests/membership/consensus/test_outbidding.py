@@ -7,11 +7,11 @@ from random import Random
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import Abandoned
 from membership.consensus.messages import Accept, Birth, Nack, Prepare
 from membership.consensus.register import Ballot, Group, GroupPlace
-from membership.view import NodeId
 from tests.membership.bench import KEY, Bench, Letter, acceptor, append, members, to
 
 

@@ -11,6 +11,7 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
+from membership.bounds import NodeId
 from membership.consensus.changes import Changes
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import (
@@ -27,7 +28,6 @@ from membership.consensus.messages import Accept, Accepted, Prepare, Promise
 from membership.consensus.phases import Phase
 from membership.consensus.register import Change, Group, GroupPlace, Record
 from membership.errors import TooManyProposals
-from membership.view import NodeId
 from tests.membership.bench import KEY, Bench, Letter, acceptor, append, lead, look, members, to
 
 

@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.consensus.config import LAN_REGISTER, LOCAL_REGISTER, RegisterConfig
 from membership.consensus.register import (
     NO_BALLOT,
@@ -25,7 +26,6 @@ from membership.consensus.register import (
 )
 from membership.errors import InvalidConfig, InvalidGroup
 from membership.swim.config import LAN
-from membership.view import NodeId
 from tests.membership.bench import acceptor, append, members
 
 ids = st.integers(0, 12).map(acceptor)

@@ -6,13 +6,13 @@ import random
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import Committed, Founded, Outbid, Report, Save, SendTo
 from membership.consensus.messages import AskHearing, Birth, Hearing, Heartbeat, Unborn
 from membership.consensus.register import Ballot, Fence, Group, GroupPlace, Record
 from membership.consensus.registers import Registers
 from membership.errors import DamagedVote, UnknownRegister
-from membership.view import NodeId
 from tests.membership.bench import KEY, Bench, acceptor, append, look, members
 
 

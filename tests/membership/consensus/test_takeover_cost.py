@@ -11,11 +11,12 @@ from dataclasses import dataclass
 
 import pytest
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import GroupChanged, Leads, RegisterEvent
-from membership.consensus.register import AcceptorId, Group, Record, next_group
+from membership.consensus.register import Group, Record, next_group
 from membership.consensus.registers import Registers
-from membership.view import NodeId
 from tools.simulation.chance import child_random
 from tools.simulation.network import Network
 from tools.simulation.node import Node

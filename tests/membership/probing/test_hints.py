@@ -7,13 +7,14 @@ import statistics
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.probing.hints import Hints
 from membership.probing.roster import Roster
 from membership.swim.config import LAN, LOCAL, SwimConfig
 from membership.swim.effects import Knock, MemberDied, MemberSuspected, Send
 from membership.swim.history import Cause
 from membership.swim.messages import Ack, Nack, Ping, PingRequest
-from membership.view import NodeId, Status
+from membership.view import Status
 from tests.membership.cluster import Cluster, node, record
 
 

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.probing.roster import Roster
-from membership.view import NodeId
 
 
 def ids(count: int) -> tuple[NodeId, ...]:

@@ -10,10 +10,11 @@ from collections import Counter
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN, LOCAL
 from membership.swim.effects import MemberDied
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status, supersedes
+from membership.view import Member, Status, supersedes
 from tests.membership.cluster import Cluster, node, record
 
 COUNT = 8

@@ -8,8 +8,8 @@ from math import inf
 from hypothesis import given
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.swim.death_timers import Suspicion, Suspicions, suspicion_timeout_s
-from membership.view import NodeId
 
 X, Y = NodeId("x"), NodeId("y")
 

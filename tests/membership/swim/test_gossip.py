@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.swim.gossip import GossipQueue, rumour_bytes, transmissions_max
 from membership.swim.messages import Rumour
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 
 
 def rumour(name: str, incarnation: int = 1, status: Status = Status.ALIVE) -> Rumour:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN
 from membership.swim.effects import ConflictingIdentity, MemberDied, MemberReturned, MemberUpdated
 from membership.swim.messages import Gossip, Rumour, SyncRequest
-from membership.view import NodeId, Status
+from membership.view import Status
 from tests.membership.cluster import Cluster, Host, node, record
 
 SEED = record(0).address

@@ -7,11 +7,12 @@ from collections import deque
 
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.swim.config import LOCAL
 from membership.swim.effects import Send
 from membership.swim.messages import Gossip, Message
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 
 
 def test_peers_that_bury_each_other_do_not_answer_each_other_for_ever() -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import random
 from dataclasses import replace
 
+from membership.bounds import NodeId
 from membership.swim.config import LOCAL
 from membership.swim.effects import Send
 from membership.swim.messages import Gossip, Ping
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 
 
 def test_a_full_inbox_does_not_multiply_the_sleep_over_a_time_to_forget() -> None:

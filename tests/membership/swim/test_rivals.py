@@ -6,11 +6,12 @@ import random
 
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.swim.config import LOCAL
 from membership.swim.effects import Announce, ConflictingIdentity, Effect, Persist, Send
 from membership.swim.messages import Conflict, Gossip, Rumour, SyncRequest
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 
 ME = Member(NodeId("me"), "host:1", incarnation=2, session=10)
 FRIEND = Member(NodeId("friend"), "host:2", session=5)

@@ -13,10 +13,11 @@ from math import log
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN, LOCAL
 from membership.swim.effects import MemberDied, MemberRefuted, MemberSuspected, Send
 from membership.swim.messages import Ack, Gossip, Ping, PingRequest, Rumour
-from membership.view import NodeId, Status
+from membership.view import Status
 from tests.membership.cluster import Cluster, node, record
 
 

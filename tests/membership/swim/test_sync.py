@@ -9,11 +9,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN
 from membership.swim.effects import Send
 from membership.swim.messages import SyncState
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from tests.membership.cluster import Cluster, record
 
 

@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from membership.bounds import NodeId
 from membership.swim.sync import better_than, chunks, differing, sync_period_s
 from membership.swim.table import BUCKETS, Members, MemberTable, bucket_of
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 
 
 def member(number: int, **changes: object) -> Member:

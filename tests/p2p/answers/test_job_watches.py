@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from mapreduce.engines.protocol.outcome import JobStatus, Totals
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.answers.watches import SILENCE_S, JobWatches
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q

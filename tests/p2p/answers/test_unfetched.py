@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.effects import DropJob
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.packing.specs.spec import (
     JobCode,

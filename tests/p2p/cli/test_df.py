@@ -10,7 +10,8 @@ import pytest
 
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.replicas.environment_rules import MACHINE_META
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.cli.df import _print_peers
 from p2p.client.local_peers import LocalPeers
 from p2p.client.space import PeerSpace, largest_jobs, space_of

@@ -11,8 +11,10 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
-from membership.view import Member, NodeId
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.cli.health import health, own_problems
 from p2p.cli.options import Where
 from p2p.client.local_peers import LocalPeers

@@ -12,7 +12,8 @@ import pytest
 
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.packing.specs.spec import JobCode, JobEnvironment, Package
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.client.sending import environments
 from p2p.client.sending.environments import PackagesNotThere, submitted_with_packages
 

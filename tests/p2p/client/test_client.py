@@ -15,7 +15,7 @@ from p2p.errors import NameNotResolved, NoPeerReached
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeySet, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tools.benchmarks.detection import Watchtower
 
 pytestmark = pytest.mark.slow

@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from mapreduce.engines.protocol.record import born
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.client.connection import Moved
 from p2p.client.job_client import MEMBERS_EVERY_S
 from p2p.client.jobs import JobHandle

@@ -19,7 +19,7 @@ from p2p.client.swarm import Swarm
 from p2p.jobs.views import view_of
 from p2p.reasons import Condition
 from p2p.transport.keys import generate, store
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 JOB = Job(lambda line: [(line, 1)], lambda key, values: [(key, sum(values))])
 

@@ -12,7 +12,8 @@ from click.testing import CliRunner
 from mapreduce.reports.report.progress import Reporter
 from mapreduce.system import peer_names
 from mapreduce.system.warning_lines import forget_warnings
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.cli import cli
 from p2p.client.drain import member_of
 from p2p.client.host_names import hear_of, missing_text, names_of, without_repeats

@@ -4,7 +4,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 
 
 @pytest.mark.parametrize("name", ["\udcff", "x" * 3_000], ids=["no text", "too long"])

@@ -15,8 +15,8 @@ import pytest
 import xxhash
 
 from mapreduce.engines.protocol.outcome import JobStatus
-from membership.consensus.register import AcceptorId
-from membership.view import NodeId
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from p2p.client.connection import Moved
 from p2p.client.contact import Contact
 from p2p.client.job_client import JobUnknown

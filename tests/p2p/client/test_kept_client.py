@@ -4,7 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.client.sending import kept_client
 from p2p.client.sending.kept_client import KeptClient
 

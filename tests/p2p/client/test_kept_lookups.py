@@ -8,7 +8,7 @@ from unittest.mock import MagicMock, Mock
 import pytest
 
 from mapreduce.engines.kept.directory import KeptName
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.protocol.tallies import TASKS
 from p2p.answers.kept_index import INDEXES
 from p2p.client.sending import kept

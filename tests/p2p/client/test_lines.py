@@ -29,7 +29,7 @@ from p2p.messages.own_files import ListOwnFiles, OwnFilesAre
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.transport.interface import LinkEnded
 from p2p.transport.keys import generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 KEYS = generate("ring", new_key_pair)
 FIRST, SECOND = "127.0.0.1:1", "127.0.0.1:2"

@@ -24,7 +24,7 @@ from p2p.cli.jobs.submit import submit
 from p2p.client.sending.submit_client import SubmitClient
 from p2p.client.swarm import Swarm
 from p2p.transport.keys import generate, store
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 JOB = Job(lambda line: [(line, 1)])
 BY_KIND = {"number": 3, "size": 300 << 20, "seconds": 7.5, "flag": True, "text": "x", "function": print}

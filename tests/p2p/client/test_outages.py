@@ -15,7 +15,8 @@ import pytest
 from mapreduce.engines.protocol.record import born
 from mapreduce.system import warning_lines
 from mapreduce.system.work_directory import WorkDirectory
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.client import connection
 from p2p.client.contact import Addresses, Contact
 from p2p.client.job_client import JobClient
@@ -29,7 +30,7 @@ from p2p.messages.client_protocol import client_wire_format
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.wire import Envelope
 from p2p.transport import keys
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 A, B, C = "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"
 JOB = "ab" * 16

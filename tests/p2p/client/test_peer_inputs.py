@@ -16,8 +16,9 @@ from mapreduce.packing.specs.spec_building import DEFAULTS, spec_of
 from mapreduce.records.inputs.names import is_on_peers, is_url
 from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.readers import Csv
+from membership.bounds import NodeId
 from membership.features import said_of_us
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.sending.peer_inputs import Listed, PeerSources, _parsed, check_none_is_absent, chosen
 from p2p.errors import NoPeerReached

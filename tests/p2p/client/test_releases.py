@@ -8,8 +8,9 @@ import pytest
 
 from mapreduce.errors import UsageError
 from mapreduce.system.warning_lines import forget_warnings
+from membership.bounds import NodeId
 from membership.features import LEVEL
-from membership.view import Member, NodeId
+from membership.view import Member
 from p2p.client import connection
 from p2p.client.connection import Client
 from p2p.client.releases import require_this_release

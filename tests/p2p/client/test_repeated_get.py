@@ -14,7 +14,7 @@ from mapreduce.errors import UsageError
 from mapreduce.system.warning_lines import forget_warnings
 from p2p.cli.trash import trash
 from p2p.client.storing.local_files import fetch_below
-from p2p.client.trash import Trash
+from p2p.client.trash.pool_trash import Trash
 
 
 @pytest.fixture(autouse=True)

@@ -10,10 +10,12 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from p2p.client.files import FileClient, FileExists, FileLost, FileRefused
+from p2p.client.file_reading import FileLost
+from p2p.client.files import FileClient, FileExists
 from p2p.client.local_swarm import LocalSwarm
 from p2p.client.storing import many_files
 from p2p.client.storing.many_files import ToPut, put_all
+from p2p.errors import FileRefused
 from p2p.messages.entries import Entry
 from tests.p2p.ring_puts import BLOCK, content, entry_of
 from tests.p2p.traces.test_swarm_traces import until

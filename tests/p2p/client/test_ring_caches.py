@@ -22,7 +22,9 @@ from mapreduce.tasks.caching.result_store import CacheFull, Folders, Store
 from membership.view import Status
 from p2p.blocks import RingPath
 from p2p.client.caches import publisher, ring_caches, same_work, tables
-from p2p.client.files import FileExists, FileLost, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.file_reading import FileLost
+from p2p.client.files import FileExists
 from p2p.errors import NoPeerReached, RingFull
 from p2p.messages.caches import CachePublished, Publish, Upkeep
 from p2p.messages.entries import Entry

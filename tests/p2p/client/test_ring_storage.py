@@ -6,7 +6,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from p2p.client.receiving.ring_storage import STAGING, RingStorage
+from p2p.client.receiving.ring_storage import RingStorage
+from p2p.files.catalogue import STAGING
 
 FOLDER = f"{STAGING}ab"
 

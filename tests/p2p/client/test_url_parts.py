@@ -18,7 +18,8 @@ from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, receip
 from mapreduce.records.outputs.styles import Style
 from mapreduce.records.outputs.task_folders import TaskFolderOutput, close, is_open, open_folder
 from mapreduce.records.outputs.url_outputs import UrlStorage
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.client.receiving.uploaded_parts import UploadedParts
 from p2p.messages.jobs import PartRow
 

@@ -9,15 +9,18 @@ from typing import Any
 
 import pytest
 
-from mapreduce.engines.protocol.record import JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
-from membership.consensus.acceptor import Vote, encode_vote
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.locks import first_table
 from membership.consensus.messages import Birth, Hearing, Prepare
-from membership.consensus.register import AcceptorId, Ballot, Group, GroupPlace, Record
+from membership.consensus.register import Ballot, Group, GroupPlace, Record
 from membership.consensus.roll_call import PATIENCE_S
-from membership.view import Member, NodeId
+from membership.consensus.vote_format import Vote, encode_vote
+from membership.view import Member
 from p2p.core.queue import EffectQueue
 from p2p.core.registers import JobRegisters
 from p2p.core.table import JobTable

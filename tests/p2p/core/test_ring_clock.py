@@ -9,7 +9,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.ring_clock import (
     ALONE_S,
     ANYHOW_S,

@@ -17,7 +17,8 @@ import pytest
 from mapreduce import Csv, Job, Pairs
 from mapreduce.errors import InputError, UsageError
 from p2p import LocalSwarm
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.client.sending.inputs import expand_ring
 from p2p.messages import files as f
 from p2p.transport.key_source import KeySource

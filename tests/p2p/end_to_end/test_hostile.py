@@ -19,7 +19,7 @@ import pytest
 import zmq
 
 from mapreduce.system.machine import raise_descriptor_limit
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.client.local_peers import LocalPeers, PeerProcess
 from p2p.messages.questions import AskMembers
 from p2p.messages.roles import Role
@@ -27,7 +27,7 @@ from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat
 from p2p.peer.message_table import KINDS, wire_format
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeyPair, KeySet, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tools.benchmarks.detection import Watchtower
 
 pytestmark = pytest.mark.slow

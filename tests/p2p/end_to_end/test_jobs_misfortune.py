@@ -19,8 +19,9 @@ import pytest
 
 from mapreduce import Job
 from mapreduce.packing.specs.bundling import bundle
+from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.packing.specs.spec import job_id_of
-from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.packing.specs.spec_building import spec_of
 from mapreduce.packing.user_code import finding
 from mapreduce.records.inputs.split_planning import expand
 from p2p.client.local_swarm import LocalSwarm

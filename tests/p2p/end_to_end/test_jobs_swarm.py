@@ -18,7 +18,8 @@ import pytest
 
 from mapreduce import Job
 from mapreduce.packing.specs.bundling import bundle
-from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.packing.specs.options import SubmitOptions
+from mapreduce.packing.specs.spec_building import spec_of
 from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.records.inputs.split_planning import expand

@@ -18,7 +18,8 @@ from p2p.transport import keys
 from p2p.transport.addresses import HostPort
 from p2p.transport.interface import LinkFailed, StrangerRefused
 from p2p.transport.keys import KEY_FILE, KeySet, Token
-from p2p.transport.zmq_transport import ZmqTransport, new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
+from p2p.transport.zmq_transport import ZmqTransport
 
 pytestmark = pytest.mark.slow
 

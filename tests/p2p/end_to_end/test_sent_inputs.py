@@ -17,8 +17,8 @@ from mapreduce.records.inputs.identities import Identity
 from p2p import LocalSwarm
 from p2p.client.blobs.client import BlobClient
 from p2p.client.blobs.planning import Blob
-from p2p.client.files import BlocksVanished
 from p2p.client.sending import in_place, side_inputs
+from p2p.errors import BlocksVanished
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 

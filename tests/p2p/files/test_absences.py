@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from membership.view import Member, NodeId, Status, View
+from membership.bounds import NodeId
+from membership.view import Member, Status, View
 from p2p.files.absences import REJOIN_S, REPAIR_AFTER_META, Absences
 from p2p.files.returning import Returning
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-from mapreduce.engines.protocol.record import EventRecord, JobRecord
+from mapreduce.engines.protocol.outcome import EventRecord
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.packing.specs.spec import InputSplit
-from membership.view import NodeId, View
+from membership.bounds import NodeId
+from membership.view import View
 from p2p.blocks import RingPath
 from p2p.files.absent_blocks import absent_for
 from p2p.files.holdings import Holdings

@@ -7,7 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.view import Member, NodeId, View
+from membership.bounds import NodeId
+from membership.view import Member, View
 from p2p.files.block_repair import BlockRepair
 from p2p.files.holdings import Holdings
 from p2p.files.replication import Peers

@@ -10,17 +10,10 @@ from itertools import count, permutations
 import pytest
 from msgspec.structs import replace
 
-from membership.view import NodeId
-from p2p.files.catalogue import (
-    CLAIM_S,
-    REMOVAL_KEPT_S,
-    WRITE_WITHIN_S,
-    Catalogue,
-    Entry,
-    supersedes,
-    why_no_name,
-)
+from membership.bounds import NodeId
+from p2p.files.catalogue import CLAIM_S, REMOVAL_KEPT_S, WRITE_WITHIN_S, Catalogue, supersedes, why_no_name
 from p2p.files.naming import ROUND_LIMIT_S, TRIES, Named, Namings, Told
+from p2p.messages.entries import Entry
 from p2p.messages.file_upkeep import ClaimName, KeepName, NameClaimed, NameKept, UnclaimName
 from p2p.transport.interface import Connection
 

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import attempt_of
 from p2p.files.copies import OFFER_S, BlockCopies
 from p2p.messages.file_upkeep import CopyEqual

@@ -14,7 +14,8 @@ from xxhash import xxh3_128_digest
 from mapreduce.records.outputs.part_layouts import UNFINISHED
 from mapreduce.records.outputs.styles import REPLACING, Dialect, Style
 from p2p.answers import part_descriptions
-from p2p.client.files import FileClient, NoRoom
+from p2p.blocks import NoRoom
+from p2p.client.files import FileClient
 from p2p.client.job_client import JobClient
 from p2p.client.receiving import delivery_client, direct_outputs, held_parts
 from p2p.client.receiving.direct_outputs import ResultOrigin, Target

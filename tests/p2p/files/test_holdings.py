@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files.holdings import Holdings, state_of
 from p2p.packs import new_pack, packed_id
 from tests.p2p.ring_puts import BLOCK, content, entry_of

@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from mapreduce.engines.ring.replicas.environment_rules import MACHINE_META
-from membership.view import Member, NodeId, Status, View
+from membership.bounds import NodeId
+from membership.view import Member, Status, View
 from p2p.files import machines
 from p2p.files.absences import DRAINED, REPAIR_AFTER_META
 from p2p.files.roster import Roster, answering

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.service import Origin
 from p2p.files.catalogue import CLAIM_S, Catalogue
 from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, LONGEST_S, CatchingUp

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files import naming
 from p2p.files.naming import PAUSE_S, ROUND_LIMIT_S, Named, Namings, Step, Told
 from p2p.messages.entries import Entry

@@ -12,7 +12,7 @@ import pytest
 from p2p.files import pack_trimming
 from p2p.files.pack_trimming import PackTrimming
 from p2p.packs import new_pack, packed_id
-from p2p.storage.segments import WHOLE
+from p2p.storage.entries import WHOLE
 from p2p.storage.syncing import SYNCING
 
 PACK = new_pack("1" * 40)

@@ -14,11 +14,12 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.packing.specs.spec import InputSplit
-from p2p.client.files import FileClient, FileExists, FileRefused
+from p2p.client.files import FileClient, FileExists
 from p2p.client.sending.inputs import ring_path_of
 from p2p.client.storing import many_files
 from p2p.client.storing.local_files import fetch_below
 from p2p.client.storing.many_files import ToPut, put_all
+from p2p.errors import FileRefused
 from p2p.files import block_repair, block_replicator, service
 from p2p.files.job_room import JobRoom
 from p2p.messages import file_upkeep as u

@@ -11,9 +11,11 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.claims import homes
-from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
+from membership.bounds import NodeId
 from membership.ring import Ring
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
 from p2p.blocks import RingPath, block_key, targets
 from p2p.files.holdings import Holdings, state_of
 from p2p.files.replication import Copy, Drop, Item, Peers, Wait, decide

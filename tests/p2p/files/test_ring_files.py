@@ -13,9 +13,11 @@ import xxhash
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.failures import NO_ROOM
-from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
-from p2p.blocks import MAX_BLOCKS, RingPath, attempt_of
+from p2p.blocks import RingPath, attempt_of
+from p2p.bounds import MAX_BLOCKS
 from p2p.client.files import block_segment
 from p2p.core.table import Heard
 from p2p.files.block_puts import MAX_UPLOADS
@@ -28,8 +30,9 @@ from p2p.messages import files as f
 from p2p.messages.entries import Entry
 from p2p.messages.ring import AskScrub, ScrubIs
 from p2p.storage.disk import REFUSALS
+from p2p.storage.entries import WHOLE
 from p2p.storage.full_mark import MARKED_S
-from p2p.storage.segments import FILE_STAGE, WHOLE, Covers, pack_header, with_head
+from p2p.storage.segments import FILE_STAGE, Covers, pack_header, with_head
 from p2p.storage.store import Store
 from tests.p2p.memory_swarm import Asker, MemorySwarm, Node
 from tests.p2p.ring_puts import BLOCK, content, copies, entry_of, holders, put

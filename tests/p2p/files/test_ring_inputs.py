@@ -11,13 +11,14 @@ from msgspec import structs
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
 from mapreduce.engines.protocol.failures import NO_ROOM, is_for_lack_of_room, is_innocent
-from mapreduce.engines.protocol.record import Failure, StageKind
+from mapreduce.engines.protocol.outcome import Failure, StageKind
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.packing.specs.spec import InputFile, InputSplit
 from mapreduce.records.inputs.partial_files import Pieces, pieces_path
 from mapreduce.records.inputs.streams import open_source
+from membership.bounds import NodeId
 from membership.ring import Ring
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
 from p2p.blocks import RingPath, attempt_of, targets
 from p2p.client.files import block_segment
 from p2p.files import task_inputs

@@ -6,18 +6,11 @@ from collections import Counter
 
 import pytest
 
-from membership.ring import Ring, RingPeer
-from membership.view import NodeId
-from p2p.blocks import (
-    MAX_BLOCKS,
-    PUT_MARK,
-    Layout,
-    block_bytes_for,
-    block_count,
-    run_blocks_for,
-    single_targets,
-    targets,
-)
+from membership.bounds import NodeId
+from membership.ring import Ring
+from membership.ring_types import RingPeer
+from p2p.blocks import PUT_MARK, Layout, block_bytes_for, block_count, run_blocks_for, single_targets, targets
+from p2p.bounds import MAX_BLOCKS
 
 MIB = 1 << 20
 GIB = 1 << 30

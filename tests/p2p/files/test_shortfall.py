@@ -9,8 +9,10 @@ from types import SimpleNamespace
 import pytest
 
 from mapreduce.reports.report.progress import Progress, line
+from membership.bounds import NodeId
 from membership.swim.config import LAN
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
+from p2p.blocks import DIGEST_BYTES
 from p2p.client.host_names import names_of
 from p2p.client.shortfall import FORGET_ADVICE, job_warnings, ring_warnings, shortfall_fields, summary
 from p2p.files.absences import REPAIR_AFTER_META
@@ -18,7 +20,7 @@ from p2p.files.catalogue import Catalogue
 from p2p.files.file_counts import FileCounter
 from p2p.files.holdings import Holdings
 from p2p.files.roster import Roster
-from p2p.messages.entries import DIGEST_BYTES, Entry
+from p2p.messages.entries import Entry
 from p2p.messages.files import AskFiles, ForgetAbsent
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.shortfall import FileCounts, PeerRow, Shortfall

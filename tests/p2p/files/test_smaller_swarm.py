@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files.name_files import NameFiles
 from p2p.files.smaller_swarm import release_voters
 from p2p.files.voter_file import VoterFile

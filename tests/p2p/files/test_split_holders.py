@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from mapreduce.packing.specs.spec import InputFile, InputSplit
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import BLOB_MARK, RingPath
 from p2p.files.holdings import Holdings
 from p2p.files.split_holders import locate_splits

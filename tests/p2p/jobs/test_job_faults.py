@@ -12,18 +12,19 @@ import pytest
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AskOffer, Beat, Dissolve
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.worker.worker import Worker
-from membership.consensus.acceptor import decode_vote
 from membership.consensus.registers import Registers
+from membership.consensus.vote_format import decode_vote
 from p2p.errors import DataDirectoryUnusable, NewerFormat
 from p2p.jobs.faults import job_of
-from p2p.jobs.locks import LOCK_KEY, JobLocks
+from p2p.jobs.locks import JobLocks
 from p2p.jobs.submitting.submissions import JobSubmissions
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
-from p2p.messages.keys import JOB_KEY
+from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.messages.leader_worker import unpack_record
 from p2p.storage.votes import VoteStore
 from p2p.tasks import events as t

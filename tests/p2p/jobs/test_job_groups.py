@@ -7,16 +7,18 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.engines.protocol.record import JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
 from mapreduce.engines.ring.replicas.placement import DRAINING
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, GroupPlace, Record
 from membership.features import LEVEL
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
 from p2p.jobs.groups import first_group, next_members
-from p2p.jobs.locks import LOCK_KEY
 from p2p.messages import jobs as q
-from p2p.messages.keys import DISK_META, JOB_KEY
+from p2p.messages.keys import DISK_META, JOB_KEY, LOCK_KEY
 from p2p.messages.leader_worker import pack_record
 from p2p.peer.loop import DRAIN_LIMIT_S
 from tests.p2p.memory_swarm import Asker, MemorySwarm, Node

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce.engines.protocol.messages import Dissolve
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
 from p2p.messages.keys import JOB_KEY

@@ -6,8 +6,9 @@ import pytest
 from msgspec.structs import replace
 from xxhash import xxh3_128_digest
 
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind, StageRecord, Winner, born
-from membership.view import NodeId
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner, born
+from membership.bounds import NodeId
 from p2p.client.results import ResultGone
 from p2p.jobs.views import parts_of
 from p2p.messages.jobs import PartRow

@@ -11,22 +11,14 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.key_columns import thinned
-from mapreduce.engines.protocol.record import (
-    JobRecord,
-    StageKind,
-    StageRecord,
-    StageTallies,
-    StageUses,
-    Winner,
-    born,
-)
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, StageTallies, StageUses, Winner, born
 from mapreduce.packing.specs.spec import JobCode, JobSpec, PackedColumn
 from mapreduce.records.values.columns import pack_column, unpack_column
-from membership.bounds import PAGE_BREAK
+from membership.bounds import PAGE_BREAK, NodeId
 from membership.consensus.messages import Birth
 from membership.consensus.register import Record
 from membership.features import said_of_us
-from membership.view import NodeId
 from p2p.core.service import Say
 from p2p.jobs.groups import first_group
 from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT

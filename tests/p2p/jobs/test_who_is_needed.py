@@ -9,8 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.consensus.register import AcceptorId, Group, GroupPlace
-from membership.view import Member, NodeId, Status, View
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, GroupPlace
+from membership.view import Member, Status, View
 from p2p.jobs.groups import DOUBT_S, NEWS_S, is_needed, next_members, tell_leavers
 from p2p.messages.keys import DISK_META, JOB_KEY, LOCK_KEY
 

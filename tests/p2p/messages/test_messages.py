@@ -15,9 +15,9 @@ from msgspec import Meta, Struct, inspect
 
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.packing.specs.spec import JobSpec
+from membership.bounds import NodeId
 from membership.consensus.register import Ballot, Record
 from membership.swim.messages import Ping
-from membership.view import NodeId
 from p2p.errors import MalformedFrame, UnknownMessage
 from p2p.messages.entries import Entry
 from p2p.messages.jobs import Follow

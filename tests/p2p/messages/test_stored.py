@@ -12,8 +12,8 @@ import pytest
 from mapreduce.engines.protocol.outcome import EventRecord, Failure, JobStatus, StageKind, Totals
 from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner
 from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, PackedColumn, StepPlan
-from membership.consensus.register import AcceptorId
-from membership.view import NodeId
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from p2p.errors import MalformedFrame, NewerFormat
 from p2p.messages.leader_worker import pack_record, unpack_record
 from p2p.messages.specs import pack_spec, unpack_spec

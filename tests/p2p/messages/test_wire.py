@@ -10,9 +10,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.swim.history import Cause
 from membership.swim.messages import Ack, Gossip, Nack, Ping, Rumour, SyncState
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from p2p.errors import MalformedFrame, NotOurFrame, OversizedFrame, WireError, WrongVersion
 from p2p.messages.questions import AskMembers, MembersAre
 from p2p.messages.ring import Story, WhyIs, WhyLine

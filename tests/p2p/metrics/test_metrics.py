@@ -15,8 +15,9 @@ from urllib.parse import urlsplit
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from mapreduce.engines.protocol.record import JobStatus
-from membership.view import Member, NodeId
+from mapreduce.engines.protocol.outcome import JobStatus
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.errors import BadAddress, BadConfig
 from p2p.messages.questions import MembersAre
 from p2p.metrics.endpoint import MAX_CONNECTIONS, MetricsEndpoint

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from membership.view import Member, NodeId, View
+from membership.bounds import NodeId
+from membership.view import Member, View
 from p2p.messages.jobs import CancelJob, Submit
 from p2p.messages.questions import AskMembers, MembersAre, Refused
 from p2p.messages.releases import COMMON_VERSION, ENDINGS, LATER_RELEASE, is_work

@@ -9,7 +9,8 @@ from types import SimpleNamespace
 import pytest
 
 from mapreduce.errors import UsageError
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.client.drain import DrainFailed, drain, member_of
 from p2p.client.local_peers import LocalPeers
 from p2p.messages.questions import Refused

@@ -11,10 +11,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mapreduce.engines.protocol.config import JobsConfig
+from membership.bounds import NodeId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId
+from membership.view import Member
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Origin
 from p2p.errors import MalformedFrame, OversizedFrame

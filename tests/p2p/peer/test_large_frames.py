@@ -10,8 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.closed_ports import CLOSED, SLOW
+from membership.bounds import NodeId
 from membership.features import said_of_us
-from membership.view import BULK_PORT_META, Member, NodeId
+from membership.view import BULK_PORT_META, Member
 from p2p.messages.roles import Role
 from p2p.peer.large_frames import LARGE_BYTES, LargeFrames, frame_in
 from p2p.transport.interface import BulkArrival

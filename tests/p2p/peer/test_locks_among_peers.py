@@ -10,11 +10,14 @@ from typing import Any
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.lock_protocol import HasLocks, PauseJob, ResumeJob, WantLocks
 from mapreduce.engines.protocol.record import JobRecord, born
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
-from membership.consensus.register import AcceptorId, Ballot, Fence, Group, GroupPlace, Record
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Ballot, Fence, Group, GroupPlace, Record
 from membership.features import said_of_us
-from membership.view import Member, NodeId, View
-from p2p.jobs.locks import LOCK_KEY, JobLocks
+from membership.view import Member, View
+from p2p.jobs.locks import JobLocks
+from p2p.messages.keys import LOCK_KEY
 from p2p.messages.leader_worker import pack_record, unpack_record
 from p2p.tasks.events import LockAsked
 

@@ -9,9 +9,10 @@ from typing import Any
 import pytest
 from msgspec import Struct
 
+from membership.bounds import NodeId
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import BULK_PORT_META, Member, Status
 from p2p.core.service import Say
 from p2p.errors import IdentityTaken
 from p2p.messages.questions import AskMembers, MembersAre, Refused
@@ -20,9 +21,8 @@ from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES, PROTOCOL_VERSION, Envelope, Kind, WireFormat
 from p2p.peer.loop import Peer
 from p2p.peer.message_table import KINDS, wire_format
-from p2p.transport.addresses import BULK_PORT_META
 from p2p.transport.keys import KeySet, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tests.p2p.memory_transport import MemoryNetwork, MemoryTransport
 
 KEYS = generate("home", new_key_pair)

@@ -10,7 +10,8 @@ import pytest
 import xxhash
 
 from p2p.messages.roles import Role
-from p2p.storage.segments import WHOLE, Covers, pack_header
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import Covers, pack_header
 from tests.p2p.memory_swarm import KEYS, MemorySwarm
 
 JOB = "0123456789abcdef0123456789abcdef"

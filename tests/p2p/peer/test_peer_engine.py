@@ -12,28 +12,31 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AskFate, Beat, Dissolve
-from mapreduce.engines.protocol.record import JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
 from mapreduce.packing.specs.bundling import digest
 from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, StepPlan
-from membership.consensus.acceptor import Acceptor, Vote, encode_vote
+from membership.bounds import NodeId
+from membership.consensus.acceptor import Acceptor
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import SendTo
 from membership.consensus.messages import Accept, AskHearing, Birth, Hearing, Prepare
-from membership.consensus.register import AcceptorId, Ballot, Record
+from membership.consensus.register import Ballot, Record
+from membership.consensus.vote_format import Vote, encode_vote
 from membership.features import LEVEL
 from membership.swim.config import LOCAL
 from membership.swim.messages import Gossip, Rumour
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from p2p.answers.watches import MAX_FOLLOWERS
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Effect, Origin, Reply, Say
-from p2p.jobs.locks import LOCK_KEY
 from p2p.jobs.submitting.vetting import UNBORN_S
 from p2p.jobs.views import MOVES, Waits, view_of
 from p2p.messages import inquiries as iq
 from p2p.messages import jobs as q
-from p2p.messages.keys import JOB_KEY, SPEC_ATTEMPT
+from p2p.messages.keys import JOB_KEY, LOCK_KEY, SPEC_ATTEMPT
 from p2p.messages.leader_worker import pack_record
 from p2p.messages.results import AskResultCopies
 from p2p.messages.roles import Role

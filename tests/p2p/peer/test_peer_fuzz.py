@@ -9,15 +9,16 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from membership.bounds import NodeId
 from membership.swim.config import LOCAL
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId
+from membership.view import Member
 from p2p.errors import IdentityTaken, MalformedFrame
 from p2p.messages.wire import Envelope
 from p2p.peer.loop import Peer
 from p2p.peer.message_table import KINDS, wire_format
 from p2p.transport.keys import generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tests.p2p.memory_transport import MemoryNetwork
 from tests.p2p.nonsense import IDS, messages
 

@@ -23,7 +23,7 @@ from p2p.messages.roles import Role
 from p2p.process.cache_service import CacheService
 from p2p.storage.spools import Spools
 from p2p.transport import keys
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 CACHE = RingCache(name="a.b/c", generation="ab")
 PLAN: Any = SimpleNamespace(caches=(CACHE,), side_inputs=(), cache_versions=("cd",))

@@ -7,15 +7,15 @@ from typing import Any
 
 import pytest
 
-from membership.ring import MAX_WEIGHT
 from membership.swim.config import LAN, LOCAL, WAN
+from membership.view import MAX_WEIGHT
 from p2p.errors import BadConfig, KeysMissing
 from p2p.process.config import PeerConfig
 from p2p.transport import keys as key_files
 from p2p.transport.addresses import HostPort
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import Token, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 
 def config(**changes: Any) -> PeerConfig:

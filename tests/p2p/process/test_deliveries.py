@@ -18,7 +18,7 @@ from p2p.messages.roles import Role
 from p2p.process import deliveries
 from p2p.process.deliveries import IDLE_S, LEASE_S, MAX_RUNNING, DeliveryService
 from p2p.transport import keys
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 
 class FakeProcess:

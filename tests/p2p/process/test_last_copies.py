@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mapreduce.packing.specs.spec import RingCache
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.files.catalogue import CACHES, INPUTS
 from p2p.messages.results import Released
 from p2p.process.last_copies import may_hold_last_copy

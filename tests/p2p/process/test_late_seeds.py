@@ -7,10 +7,11 @@ from math import inf
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.swim.config import LAN
 from membership.swim.effects import Send
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId
+from membership.view import Member
 from p2p.errors import NameNotResolved
 from p2p.process import late_seeds
 from p2p.transport.addresses import HostPort

@@ -16,10 +16,11 @@ import pytest
 from msgspec import ValidationError, msgpack
 from msgspec.structs import replace
 
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
 from mapreduce.engines.ring.replicas.closed_ports import CLOSED, SLOW, UNREACHED
 from mapreduce.engines.ring.replicas.environment_rules import LACKS_META
 from mapreduce.engines.ring.replicas.link_shares import LINK
-from mapreduce.engines.ring.replicas.placement import DRAINING, FAILING, FULL
+from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 from membership.view import Member
 from p2p.files.own_marks import OwnMarks
 from p2p.messages.keys import DISK_META, GIVEN_UP_META, NAMES_META

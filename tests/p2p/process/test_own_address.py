@@ -14,7 +14,7 @@ from p2p.process.config import PeerConfig
 from p2p.transport.addresses import HostPort
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import Token, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 NAMES = {"here": "127.0.1.1", "there": "10.0.0.2", "localhost": "127.0.0.1"}
 

@@ -11,7 +11,8 @@ import pytest
 from msgspec.structs import replace
 from xxhash import xxh3_128_digest
 
-from p2p.storage.segments import HEAD_BYTES, WHOLE, Covers, Entry, EntrySource, OwnFile
+from p2p.storage.entries import WHOLE, Entry
+from p2p.storage.segments import HEAD_BYTES, Covers, EntrySource, OwnFile
 from p2p.storage.store import Store
 
 JOB = "ab" * 16

@@ -5,7 +5,8 @@ from unittest import mock
 
 import pytest
 
-from p2p.storage.segments import WHOLE, whole_output
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import whole_output
 from p2p.storage.store import Store
 
 

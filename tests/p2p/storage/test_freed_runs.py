@@ -13,7 +13,8 @@ from xxhash import xxh3_128_digest
 from mapreduce.system import sparse_files
 from p2p.storage import freed_runs, removals
 from p2p.storage.body_checks import Finding
-from p2p.storage.segments import HEAD_BYTES, Covers, DamagedSegment, Entry, EntrySource, OwnFile
+from p2p.storage.entries import Entry
+from p2p.storage.segments import HEAD_BYTES, Covers, DamagedSegment, EntrySource, OwnFile
 from p2p.storage.store import Store
 from p2p.tasks import damage_checks
 

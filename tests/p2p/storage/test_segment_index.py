@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from p2p.storage.entries import Entries
+from p2p.storage.entries import WHOLE, Entries
 from p2p.storage.segment_index import SegmentIndex
-from p2p.storage.segments import WHOLE, Covers, Header
+from p2p.storage.segments import Covers, Header
 
 JOB = "ab" * 16
 

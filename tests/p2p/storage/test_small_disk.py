@@ -8,8 +8,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from p2p.storage.entries import WHOLE
 from p2p.storage.room import StoreFull
-from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
+from p2p.storage.segments import FILE_STAGE, whole_output
 from p2p.storage.store import Store
 
 MIB = 1 << 20

@@ -24,7 +24,8 @@ from p2p.messages.jobs import ReadPart
 from p2p.messages.keys import SPEC_ATTEMPT
 from p2p.messages.ring import ScrubIs
 from p2p.storage.disk import REFUSALS
-from p2p.storage.segments import SPEC_STAGE, WHOLE, DamagedSegment, Entry, EntrySource
+from p2p.storage.entries import WHOLE, Entry
+from p2p.storage.segments import SPEC_STAGE, DamagedSegment, EntrySource
 from p2p.storage.store import Store
 from p2p.tasks.damage_checks import damaged_inputs
 from p2p.transfers.repair_budget import RepairBudget

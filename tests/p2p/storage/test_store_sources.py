@@ -8,8 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from p2p.storage.entries import Entry
 from p2p.storage.file_ranges import FileRange, read_ranges
-from p2p.storage.segments import Covers, Entry, EntrySource, ranges_of
+from p2p.storage.segments import Covers, EntrySource, ranges_of
 from p2p.storage.store import Store
 
 JOB = "ab" * 16

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from p2p.blobs import BLOB_MARK
+from p2p.blocks import BLOB_MARK
 from p2p.storage import unnamed
 from p2p.storage.directory import DataDirectory
 from p2p.storage.unnamed import adopt, mark_disposable, review_earlier, unmark, unnamed_folder

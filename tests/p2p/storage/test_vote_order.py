@@ -6,10 +6,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import JobStatus, born
-from membership.consensus.register import AcceptorId, Record
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Record
 from membership.consensus.vote_format import decode_vote
-from membership.view import NodeId
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import pack_record
 from tests.p2p.memory_swarm import MemorySwarm

@@ -10,12 +10,13 @@ from typing import Any
 import msgpack
 import pytest
 
+from membership.bounds import NodeId
 from membership.consensus.acceptor import Acceptor
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import LOCAL_REGISTER
-from membership.consensus.register import AcceptorId, Ballot, Record
+from membership.consensus.register import Ballot, Record
 from membership.consensus.vote_format import Vote, encode_vote
 from membership.errors import DamagedVote
-from membership.view import NodeId
 from p2p.errors import DataDirectoryUnusable
 from p2p.jobs.groups import acceptor_of
 from p2p.storage.votes import VoteStore

@@ -13,17 +13,18 @@ from msgspec.structs import replace
 
 from mapreduce import Job, identity
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.packing.specs.bundling import digest, with_variables
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.specs.spec_building import spec_of
 from mapreduce.records.inputs.split_planning import expand
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.client.sending.in_place import InPlace
 from p2p.jobs.submitting.vetting import _local_inputs
 from p2p.storage.job_files import JobFiles
 from p2p.storage.store import Store
-from p2p.tasks.events import Checked, RunnerEvent, Sampled, TaskFailed, TaskFinished, TemplateLost
+from p2p.tasks.child_reports import Sampled
+from p2p.tasks.events import Checked, RunnerEvent, TaskFailed, TaskFinished, TemplateLost
 from p2p.tasks.preloading import STANDBY_DELAY_S
 from p2p.tasks.runner import TaskRunner
 

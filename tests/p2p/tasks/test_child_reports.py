@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.errors import BadKey
 from mapreduce.fragments import FailedCall, TapeExtent
 from mapreduce.packing.specs.spec import InputSplit

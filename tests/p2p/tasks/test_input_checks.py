@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from tests.p2p.tasks.real_runner import PLAIN, RealRunner, real_runner
 
 pytestmark = pytest.mark.slow

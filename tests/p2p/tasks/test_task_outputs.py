@@ -11,7 +11,7 @@ from msgspec import structs
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
 from mapreduce.engines.protocol.messages import HeldGroup
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.tasks.common.orders import TaskDone
 from p2p.storage.segments import HEAD_BYTES, Covers, EntrySource, heading, known_digest

@@ -12,12 +12,12 @@ import xxhash
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
 from mapreduce.engines.protocol.failures import INPUT_GONE
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.shuffle.run_ranges import RunRange
 from mapreduce.tasks.common.orders import ReduceOrder, TaskError
 from mapreduce.tasks.parent.loads import Load
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import RingPath
 from p2p.storage.job_files import JobFiles
 from p2p.storage.segments import Covers, DamagedSegment, pack_header

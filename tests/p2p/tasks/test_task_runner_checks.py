@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.plan import Split
 from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.tasks.common.orders import CheckOrder, MapOrder, TaskDone
 from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.parent.loads import Load
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.store import Store
 from p2p.tasks import dispatcher

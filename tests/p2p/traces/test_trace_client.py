@@ -10,7 +10,8 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.reports.traces.head import HEAD, Head, pack_head
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.client.contact import Contact
 from p2p.client.traces import TraceClient
 from p2p.messages.questions import AskMembers

@@ -15,8 +15,9 @@ from mapreduce.engines.protocol.failures import NO_ROOM
 from p2p.answers.part_reads import PartReads
 from p2p.files.scrubbing import Scrubber
 from p2p.messages.jobs import PartChunk, ReadPart
+from p2p.storage.entries import WHOLE
 from p2p.storage.io_threads import IoThreads, Step
-from p2p.storage.segments import WHOLE, DamagedSegment, whole_output
+from p2p.storage.segments import DamagedSegment, whole_output
 from p2p.storage.store import Store
 from p2p.storage.syncing import SYNCING
 from p2p.transfers.bulk import SendFailed, Sent

@@ -13,7 +13,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.messages import MAX_TRANSFER_ROWS
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.segments import Covers
 from p2p.storage.store import Store
 from p2p.storage.syncing import SyncAtOnce
@@ -25,11 +25,11 @@ from p2p.transfers.bulk import (
     STEP_BYTES,
     STEP_PAUSE_S,
     SYNC_PAUSE_S,
-    WINDOW_BYTES,
     SendFailed,
     Sent,
 )
 from p2p.transfers.inbound import ABANDON_AFTER_S, Stored
+from p2p.transfers.pace import WINDOW_BYTES
 from p2p.transport.interface import MAX_BULK_BYTES, check_bulk
 from tests.p2p.transfer_pair import JOB, A, B, Pair, is_busy, source
 

@@ -13,12 +13,12 @@ import pytest
 from msgspec.structs import replace
 from xxhash import xxh3_128_digest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.body_checks import BodyCheck
+from p2p.storage.entries import WHOLE
 from p2p.storage.segments import (
     FILE_STAGE,
     HEAD_BYTES,
-    WHOLE,
     Covers,
     DamagedSegment,
     EntrySource,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.inquiries import FetchSegment
 from p2p.messages.roles import Role
 from p2p.storage.store import Store

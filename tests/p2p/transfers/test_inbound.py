@@ -10,7 +10,7 @@ from typing import Any
 import msgpack
 import pytest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import DamagedSegment
 from p2p.transfers import inbound

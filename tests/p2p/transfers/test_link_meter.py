@@ -11,7 +11,7 @@ import msgpack
 import pytest
 
 from mapreduce.engines.ring.replicas.link_shares import FAST_BYTES_PER_S, are_alike
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.own_link import LEAST_BUDGET_BYTES, MOST_CREDIT_BYTES
 from p2p.transfers.inbound import Received
 from p2p.transfers.link_meter import NO_SESSION, LinkMeter

@@ -12,8 +12,9 @@ import msgpack
 import pytest
 import xxhash
 
+from p2p.storage.entries import WHOLE
 from p2p.storage.file_ranges import FileRange, read_here
-from p2p.storage.segments import WHOLE, Covers, pack_header
+from p2p.storage.segments import Covers, pack_header
 from p2p.transfers.bulk import GIVE_UP_AFTER_S, RESEND_AFTER_S, STEP_BYTES, Sent
 from p2p.transfers.inbound import NotReadable
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, is_this_machine, parse_ranges

@@ -10,7 +10,7 @@ import msgpack
 import pytest
 import zstandard
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.storage.store import Store
 from p2p.transfers.bulk import Bulk, BulkEvent, Sent
 from p2p.transfers.chunk_codec import compress, decompress

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from membership.bounds import NodeId
 from membership.swim.messages import Nack
-from membership.view import NodeId
 from p2p.errors import NotAllowed, NotOurFrame, WrongCluster, WrongVersion
 from p2p.messages.questions import AskMembers
 from p2p.messages.refusals import Refusals

@@ -14,7 +14,7 @@ from p2p.errors import BadConfig, KeysMissing, KeysUnsafe, KeysUnusable
 from p2p.messages.roles import Role
 from p2p.transport import keys
 from p2p.transport.keys import KEY_FILE, KeySet, Token
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 KEYS = keys.generate("home", new_key_pair)
 

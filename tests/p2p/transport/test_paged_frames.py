@@ -6,8 +6,7 @@ import random
 
 import pytest
 
-from membership.bounds import PAGE_BREAK
-from membership.view import NodeId
+from membership.bounds import PAGE_BREAK, NodeId
 from p2p.errors import NotAllowed, OversizedFrame
 from p2p.messages.kept import KeptJobIs
 from p2p.messages.pages import MAX_MESSAGE_BYTES, MAX_PAGE_BYTES, MAX_PAGES, PagesAre, pages_of

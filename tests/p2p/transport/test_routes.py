@@ -31,8 +31,8 @@ from p2p.transport.route import DIRECT, PENDING, Route, Way
 from p2p.transport.route_finder import SETTLE_S, STAGGER_S, Race, RouteFinder
 from p2p.transport.saved_ring import SavedHost, SavedRing
 from p2p.transport.ssh import Settings
-from p2p.transport.zmq_sockets import NOT_THROUGH_TUNNEL
-from p2p.transport.zmq_transport import ZmqTransport, new_key_pair
+from p2p.transport.zmq_sockets import NOT_THROUGH_TUNNEL, new_key_pair
+from p2p.transport.zmq_transport import ZmqTransport
 
 KEYS = generate("test", new_key_pair)
 A, B, C = (f"10.0.0.{number}:7700" for number in (1, 2, 3))  # nothing connects to these

@@ -29,7 +29,8 @@ from p2p.transport.interface import (
 )
 from p2p.transport.keys import KeyPair, KeySet, generate
 from p2p.transport.zap import UNKNOWN_KEY
-from p2p.transport.zmq_transport import ZmqTransport, new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
+from p2p.transport.zmq_transport import ZmqTransport
 from tests.p2p.memory_transport import MemoryNetwork, MemoryTransport
 
 DEADLINE_S = 10.0

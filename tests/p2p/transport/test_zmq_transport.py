@@ -22,14 +22,8 @@ from p2p.transport.interface import IN_USE_S, HungUp, LinkFailed
 from p2p.transport.keys import generate
 from p2p.transport.knocks import KNOCK_LIMIT_S, MAX_KNOCKS
 from p2p.transport.zap import Verdict
-from p2p.transport.zmq_transport import (
-    IDLE_LIMIT_S,
-    STUCK_LIMIT_S,
-    TOO_BUSY,
-    WAITING_LIMIT_S,
-    ZmqTransport,
-    new_key_pair,
-)
+from p2p.transport.zmq_sockets import TOO_BUSY, new_key_pair
+from p2p.transport.zmq_transport import IDLE_LIMIT_S, STUCK_LIMIT_S, WAITING_LIMIT_S, ZmqTransport
 from tests.descriptors import open_descriptors
 
 KEYS = generate("test", new_key_pair)

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind, StageRecord, Winner, born
-from membership.consensus.acceptor import Vote
-from membership.consensus.register import AcceptorId, Ballot, Record
-from membership.view import NodeId
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner, born
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Ballot, Record
+from membership.consensus.vote_format import Vote
 from p2p.messages.leader_worker import pack_record, unpack_record
 from tools.chaos.ledger import Ledger
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from p2p.blobs import BLOB_MARK
+from p2p.blocks import BLOB_MARK
 from tools.chaos.cli import main
 from tools.chaos.table.program import GO
 from tools.chaos.table.ring import Ring

@@ -5,8 +5,6 @@ from __future__ import annotations
 from membership.swim.effects import Effect
 from membership.swim.swim import Swim
 
-__all__ = ["GossipsInTheOrderOfASet"]
-
 
 class GossipsInTheOrderOfASet(Swim):
     """Returns its effects in whatever order a set of strings has in this process."""

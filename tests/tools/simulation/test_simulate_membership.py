@@ -11,11 +11,12 @@ from dataclasses import replace
 import pytest
 
 import membership.swim.beliefs
+from membership.bounds import NodeId
 from membership.swim.config import LAN, LOCAL
 from membership.swim.effects import Effect, Send
 from membership.swim.messages import Ack, Ping
 from membership.swim.swim import Swim
-from membership.view import Member, NodeId, Status, supersedes
+from membership.view import Member, Status, supersedes
 from tests.seeds import seeds
 from tools.simulation import command
 from tools.simulation.kinds import Fault

@@ -17,8 +17,6 @@ from pathlib import Path
 
 import xxhash
 
-__all__ = ["LARGE_JOIN", "fingerprint", "input_fingerprint", "inputs_of", "make_inputs", "make_twins"]
-
 LETTERS = string.ascii_letters + string.digits + "+/"
 BATCH_LINES = 10_000
 ID_BYTES = 10

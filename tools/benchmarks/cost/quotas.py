@@ -16,8 +16,6 @@ from pathlib import Path
 
 from tools.chaos.injectors.hosts import Host
 
-__all__ = ["Quotas", "why_no_quotas"]
-
 CGROUPS = Path("/sys/fs/cgroup")
 # A machine that has used its quota stops until the period ends. The usual 100 ms would delay its messages.
 PERIOD_US = 20_000

@@ -21,8 +21,6 @@ from tools.benchmarks.links.sides import Ring
 from tools.benchmarks.processes import CommandFailed
 from tools.chaos import proc
 
-__all__ = ["SIDES", "measure", "measure_plain", "peer_pid"]
-
 SIDES = ("rival", "embedded", "ring", "laptop")
 LIMIT_S = 3600.0
 SETTLING_S = 1.0  # peers still delete and copy after a command has ended

@@ -15,8 +15,6 @@ from pathlib import Path
 
 from tools.chaos import proc
 
-__all__ = ["peaks", "used_so_far"]
-
 SAMPLE_EVERY_S = 0.5
 
 

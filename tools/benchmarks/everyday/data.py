@@ -19,8 +19,6 @@ import pyarrow.json
 import pyarrow.parquet
 import zstandard
 
-__all__ = ["input_file"]
-
 CSV_ROW_BYTES = 105
 USERS = 5_000
 SMALL_FILE_ROWS = 100

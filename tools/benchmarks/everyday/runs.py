@@ -24,8 +24,6 @@ from xxhash import xxh3_64
 from mapreduce.reports.traces import local_history
 from tools.benchmarks.standard.meter import Meter
 
-__all__ = ["Run", "Side", "measure"]
-
 
 class Side(NamedTuple):
     """Who answers.

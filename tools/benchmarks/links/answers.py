@@ -23,8 +23,6 @@ from tools.benchmarks.links.files import lines_of
 from tools.benchmarks.links.least import Volumes
 from tools.benchmarks.links.script import DAMPING, KEY_LENGTH, ROUNDS, scored
 
-__all__ = ["Expected", "expect", "is_right"]
-
 CHUNK_BYTES = 1 << 20  # the largest that a link compresses
 JOIN_HEADER = b"customer,note,name\n"
 

@@ -18,8 +18,6 @@ from tools.benchmarks.links import files
 from tools.benchmarks.links.answers import Expected, expect
 from tools.benchmarks.links.files import Recipe
 
-__all__ = ["JOBS", "SIX", "Case", "prepare", "recipe_of"]
-
 FORMAT = 1  # raise it when inputs or answers change, and the cached ones are made anew
 SIX = ("search", "convert", "sort", "index", "join", "pagerank")
 JOBS = {  # in the order in which they run, each with its kind of input

@@ -15,8 +15,6 @@ from tools.benchmarks.links.machines import Machines
 from tools.benchmarks.links.meter import between_peers
 from tools.benchmarks.processes import CommandFailed
 
-__all__ = ["Progress", "meanwhile", "silence"]
-
 LOOK_INTERVAL_S = 0.05
 
 

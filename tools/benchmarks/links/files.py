@@ -19,8 +19,6 @@ from pathlib import Path
 
 from tools.benchmarks import inputs
 
-__all__ = ["PACKED_SHARE", "Recipe", "lines_of", "write"]
-
 PACKED_SHARE = 0.755  # of generated lines, on a link
 HOT_SHARE = 0.3  # of the orders, which are those of one customer
 ORDERS_PER_CUSTOMER = 50

@@ -14,8 +14,6 @@ from collections.abc import Callable, Sequence
 from tools.benchmarks.links.machines import Server
 from tools.benchmarks.processes import tree
 
-__all__ = ["Killer"]
-
 LOOK_INTERVAL_S = 0.03
 
 

@@ -17,8 +17,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-__all__ = ["Volumes", "least_bytes", "least_s"]
-
 RANK_BYTES = 8
 NODE_BYTES = 4
 

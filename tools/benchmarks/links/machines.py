@@ -21,8 +21,6 @@ from tools.benchmarks.processes import CommandFailed, TookTooLong
 from tools.chaos import proc
 from tools.chaos.injectors.hosts import LAPTOP, Host, Hosts
 
-__all__ = ["Machines", "Server", "Traffic", "machines", "place"]
-
 START_LIMIT_S = 300.0
 SHOWN_CHARACTERS = 3000
 

@@ -20,8 +20,6 @@ from tools.benchmarks.links.machines import Machines, Traffic
 from tools.benchmarks.links.sides import Side
 from tools.benchmarks.processes import tree, tree_cpu_s
 
-__all__ = ["Meter", "Usage", "await_quiet", "between_peers", "files_of_peers"]
-
 SAMPLE_INTERVAL_S = 0.5
 QUIET_S = 0.5
 QUIET_BYTES = 10_000  # for each link in that time; gossip stays below it

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-__all__ = ["UNLIKE", "Layout", "Peer", "equal"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Peer:

@@ -10,8 +10,6 @@ from statistics import median
 from tools.benchmarks.links.cases import JOBS
 from tools.benchmarks.links.meter import Usage, between_peers
 
-__all__ = ["HEAD", "Point", "Row", "Setting", "curves", "line", "table"]
-
 MB = 1e6
 
 

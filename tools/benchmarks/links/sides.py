@@ -22,8 +22,6 @@ from tools.benchmarks.processes import CommandFailed
 from tools.chaos.injectors.hosts import Host
 from tools.chaos.injectors.namespaces import address
 
-__all__ = ["SPARK_JOBS", "Ring", "Side", "Spark"]
-
 HERE = Path(__file__).parent
 SPARK_JOBS = ("sort", "index")
 SPARK_PORT = 7077

@@ -18,8 +18,6 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import NamedTuple
 
-__all__ = ["Bound", "Case", "Run", "Thread", "Usage", "bound_of", "break_even_s", "stage_s", "usable_cores"]
-
 
 class Case(NamedTuple):
     """What to run.

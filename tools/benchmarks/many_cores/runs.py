@@ -25,8 +25,6 @@ from tools.benchmarks.processes import CommandFailed
 from tools.benchmarks.standard.meter import Meter
 from tools.benchmarks.standard.results import Answer, answer_of_parts, answer_of_rows
 
-__all__ = ["measure"]
-
 HERE = Path(__file__).parent
 LIMIT_S = 3600.0
 BYTES_PER_MBIT = 125_000

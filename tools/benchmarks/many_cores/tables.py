@@ -10,8 +10,6 @@ from typing import NamedTuple
 from tools.benchmarks.many_cores.least import Bound, Case, Run, bound_of, break_even_s, usable_cores
 from tools.benchmarks.standard.results import is_same_answer
 
-__all__ = ["BYTES_AT_SCALE_1", "MBIT", "Table", "check", "differences", "gain", "plans"]
-
 BYTES_AT_SCALE_1 = {"parse": 120e6, "wordcount": 38.7e6, "join": 93.7e6, "sort": 100e6}
 PEERS, CORES = 3, 16
 GIGABITS = (0.1, 1, 10)

@@ -13,8 +13,6 @@ from pathlib import Path
 from random import Random
 from typing import TypeVar
 
-__all__ = ["INPUTS", "make_inputs"]
-
 T = TypeVar("T")
 
 INPUTS: Mapping[str, Sequence[str]] = {

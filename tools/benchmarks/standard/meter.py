@@ -15,8 +15,6 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
-__all__ = ["Meter", "family"]
-
 
 class Usage(NamedTuple):
     own_ticks: int

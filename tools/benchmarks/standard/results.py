@@ -15,20 +15,6 @@ from statistics import geometric_mean, median
 from typing import Any, NamedTuple
 from zlib import crc32
 
-__all__ = [
-    "Answer",
-    "Cell",
-    "Run",
-    "answer_of_parts",
-    "answer_of_rows",
-    "differences",
-    "is_same_answer",
-    "load",
-    "medians",
-    "save",
-    "table",
-]
-
 # A checksum of all but the floats, and a weighted sum of these: engines add them in different orders.
 Answer = tuple[int, float]
 OURS = ("embedded", "ring")

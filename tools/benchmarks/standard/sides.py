@@ -24,8 +24,6 @@ from tools.benchmarks.standard.meter import Meter, family
 from tools.benchmarks.standard.results import BEFORE, OURS, Answer, Run, answer_of_parts, answer_of_rows
 from tools.checks.engines.clusters import offline_ray
 
-__all__ = ["SIDES", "Setup", "Side", "SideFailed", "build_of", "slots_of_peers"]
-
 SIDES = ("script", "spark", "dask", "dask_cluster", "ray", *OURS)
 PEERS = 3
 WARM_UPS = 2

@@ -18,8 +18,6 @@ from tools.chaos.churn.schedule import CALM, WAYS, WIPED, Schedule
 from tools.chaos.churn.workloads import WORKLOADS
 from tools.chaos.options import count
 
-__all__ = ["add_options", "problem_of", "run_all"]
-
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the command's options."""

@@ -20,8 +20,6 @@ from p2p.messages.questions import AskMembers, MembersAre
 from p2p.transport.key_source import KeySource
 from tools.chaos.cluster import Cluster
 
-__all__ = ["await_healing"]
-
 ASK_EVERY_S = 0.2
 ANSWER_LIMIT_S = 1.0
 

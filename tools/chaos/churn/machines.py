@@ -8,8 +8,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import Place
 from tools.chaos.injectors.hosts import Hosts
 
-__all__ = ["PORTS_PER_PEER", "FixedPorts", "Machines"]
-
 PORTS_PER_PEER = 2  # transfers use the second
 
 

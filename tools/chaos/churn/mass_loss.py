@@ -25,8 +25,6 @@ from tools.chaos.cluster import Cluster
 from tools.chaos.drills.loops import await_ring
 from tools.chaos.report.journal import Journal
 
-__all__ = ["MASS_WAYS", "MassLoss", "MassRun", "mass_summary", "resumed_after_s", "run_mass_loss"]
-
 MASS_WAYS = ("majority", "all")
 RESUME_LIMIT_S = 30.0
 WAIT_LIMIT_S = 120.0

@@ -11,8 +11,6 @@ from matplotlib.figure import Figure
 from tools.chaos.churn.runs import OURS, Run
 from tools.chaos.churn.schedule import CALM, WIPED
 
-__all__ = ["draw"]
-
 COLOURS = {OURS: "#0b57d0", "dask": "#e08a00", "ray": "#1a9169", "spark": "#c0392b"}
 FATES = {"killed": "is killed", "silent": "falls silent", "random": "is lost at random"}
 

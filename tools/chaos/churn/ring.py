@@ -35,8 +35,6 @@ from tools.chaos.cluster import Cluster
 from tools.chaos.drills.loops import await_ring
 from tools.chaos.report.journal import Journal
 
-__all__ = ["run_on_ring"]
-
 LINE_BYTES = 8
 JOB = f"""\
 import time

@@ -11,8 +11,6 @@ import msgspec
 
 from tools.chaos.churn.schedule import CALM, WIPED, Schedule
 
-__all__ = ["OURS", "Loss", "Run", "append", "read", "summary"]
-
 OURS = "ringreduce"
 
 

@@ -19,8 +19,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from random import Random
 
-__all__ = ["CALM", "KEYS", "SLOTS", "TASK_S", "WAYS", "WIPED", "Blow", "Schedule"]
-
 CALM = "calm"
 WAYS = ("killed", "silent", "random")
 WIPED = "wiped"

@@ -18,8 +18,6 @@ from typing import NamedTuple
 from tools.chaos.churn import programs
 from tools.chaos.churn.programs import ANSWERS, UNIT_S, UNITS, note
 
-__all__ = ["WORKLOADS", "Event", "Workload", "ran_again"]
-
 WORKLOADS = (*ANSWERS, "each")
 
 

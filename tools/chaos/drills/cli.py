@@ -29,8 +29,6 @@ from typing import Protocol
 from tools.chaos.chaos_peer import PeerWouldNotStart
 from tools.chaos.options import count
 
-__all__ = ["DRILLS", "Drill", "run_drill"]
-
 
 class Skipped(Exception):
     """This computer cannot run the drill; the text says why."""

@@ -42,8 +42,6 @@ from tools.chaos.drills.naps import NapSwarm
 from tools.chaos.injectors import hook
 from tools.chaos.injectors.faults import Place
 
-__all__ = ["ArmedLoopback", "Outcome", "Rounds", "run_failpoints"]
-
 STOP_S: Final = 10.0
 CUT_S: Final = 4.0
 SLOW_S: Final = 0.5

@@ -23,8 +23,6 @@ from tools.chaos import proc
 from tools.chaos.cluster import Cluster
 from tools.chaos.report.journal import Journal
 
-__all__ = ["EXPECTED", "Finding", "Hostilities"]
-
 JOBS: Final = Path(__file__).parents[1] / "jobs"
 MAX_ATTEMPTS: Final = 3
 JOB_LIMIT_S: Final = 60.0

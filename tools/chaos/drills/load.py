@@ -26,8 +26,6 @@ from tools.chaos.chaos_peer import ChaosPeer, PeerState
 from tools.chaos.cluster import Cluster
 from tools.chaos.report.journal import Journal
 
-__all__ = ["Load"]
-
 INPUTS: Final = 12
 LINES: Final = 40
 DOWN_S: Final = 2.0

@@ -28,8 +28,6 @@ from tools.chaos.chaos_peer import ChaosPeer
 from tools.chaos.cluster import Cluster
 from tools.chaos.report.journal import Journal
 
-__all__ = ["WAYS", "Round", "await_ring", "run_loop"]
-
 WAYS = ("leader-before", "leader-during", "holder-before", "holder-during", "all-before", "all-during")
 PEERS = 5
 ROWS = 200

@@ -36,8 +36,6 @@ from tools.chaos.chaos_peer import PeerWouldNotStart
 from tools.chaos.injectors.hosts import LAPTOP, Host, Hosts
 from tools.chaos.workloads import JOBS, Expected, Workload, expected_of, parts_of
 
-__all__ = ["JOB_LIMIT_S", "WAYS", "Machines", "Ring", "Round"]
-
 WAYS = ("kill", "cut", "unplug", "joiner")
 MAP_TASKS = 24
 NAP_S = 0.4

@@ -7,8 +7,6 @@ from typing import Final
 
 from tools.chaos.injectors.hook import FAILPOINTS
 
-__all__ = ["ACTIONS", "AFTER_A_LOSS", "IN_CHILDREN", "OFTEN", "ON_DISK", "combinations"]
-
 EVERYWHERE: Final = ("kill", "stop", "cut")
 ACTIONS: Final = (*EVERYWHERE, "eio", "slow")
 

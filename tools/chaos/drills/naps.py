@@ -23,8 +23,6 @@ from tools.chaos.cluster import Cluster
 from tools.chaos.injectors.faults import Surroundings
 from tools.chaos.report.journal import Journal
 
-__all__ = ["PARTITIONS", "TASKS", "NapSwarm", "parts_in"]
-
 TASKS: Final = 12
 PARTITIONS: Final = 4
 START_LIMIT_S: Final = 20.0

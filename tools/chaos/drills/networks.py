@@ -31,8 +31,6 @@ from tools.chaos.drills.machines import JOB_LIMIT_S, Ring
 from tools.chaos.injectors.hosts import LAPTOP, Hosts
 from tools.chaos.workloads import Workload, expected_of, parts_of
 
-__all__ = ["WAYS", "Trial", "run_trial"]
-
 WAYS = ("traffic", "slow", "put", "drop", "reject", "outward", "laptop")
 MB = 1_000_000
 MBIT = 125_000  # bytes per second

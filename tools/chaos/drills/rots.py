@@ -32,8 +32,6 @@ from tools.chaos.cluster import mark_of
 from tools.chaos.drills.naps import TASKS, NapSwarm
 from tools.chaos.injectors.disk import damage, is_unnoticed, segments_of
 
-__all__ = ["MAP_OUTPUTS", "PARTS", "WAYS", "Decay", "Rots"]
-
 WAYS: Final = ("flip", "truncate", "swap", "delete")
 PEERS: Final = 4
 NAP_S: Final = 0.8

@@ -27,8 +27,6 @@ from tools.chaos.chaos_peer import ChaosPeer, PeerWouldNotStart
 from tools.chaos.drills.naps import NapSwarm
 from tools.chaos.injectors.network import links_of, network, pairs_of
 
-__all__ = ["SHAPES", "Split", "Splits"]
-
 SHAPES: Final = ("partition", "oneway", "bridge")
 PEERS: Final = 5
 REPLICAS: Final = 3

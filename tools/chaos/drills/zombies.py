@@ -30,10 +30,10 @@ from pathlib import Path
 from typing import Final
 
 from mapreduce.engines.protocol.record import JobRecord
-from membership.consensus.acceptor import decode_vote
-from membership.consensus.register import AcceptorId
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.vote_format import decode_vote
 from membership.errors import DamagedVote
-from membership.view import NodeId
 from p2p.messages.keys import JOB_KEY
 from p2p.messages.leader_worker import unpack_record
 from p2p.storage.directory import VOTES_DIRECTORY
@@ -42,8 +42,6 @@ from tools.chaos.chaos_peer import ChaosPeer, PeerWouldNotStart
 from tools.chaos.drills.failpoints import ArmedLoopback
 from tools.chaos.drills.naps import NapSwarm
 from tools.chaos.ledger import Ledger
-
-__all__ = ["MOMENTS", "Awakening", "Zombies"]
 
 MOMENTS: Final = (
     *("commit.propose", "commit.accept", "commit.chosen", "grant.send", "settled.send", "finished.heard"),

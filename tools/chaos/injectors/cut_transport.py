@@ -16,8 +16,6 @@ from tools.chaos.injectors.hook import is_cut
 if TYPE_CHECKING:
     from p2p.transport.zmq_transport import ZmqTransport
 
-__all__ = ["CutTransport"]
-
 
 class CutTransport:
     """A `p2p.transport.interface.Transport` around another one.

@@ -28,8 +28,6 @@ from tools.chaos.chaos_peer import ChaosPeer
 from tools.chaos.cluster import NO_FILE, Cluster, Mark, is_set_aside, mark_of
 from tools.chaos.injectors.faults import FaultKind, register
 
-__all__ = ["Full", "Rot", "damage", "is_unnoticed", "segments_of"]
-
 HURT_MOST: Final = 8  # segments at a time
 HEALS_IN_S: Final = 4.0
 NEVER_SEEN_S: Final = 90.0  # by then results, and what nobody reads, have expired

@@ -31,18 +31,6 @@ if TYPE_CHECKING:
 
     from tools.chaos.cluster import Cluster
 
-__all__ = [
-    "KINDS",
-    "Fault",
-    "FaultKind",
-    "FaultUnavailable",
-    "Gradual",
-    "Place",
-    "Surroundings",
-    "load_all",
-    "register",
-    "surroundings_of",
-]
 
 MODULES: Final = ("injectors.processes", "injectors.network", "injectors.disk")
 

@@ -34,21 +34,6 @@ from membership.consensus.messages import Accept, Birth
 from p2p.transfers.inbound import Stored
 from p2p.transport.interface import Transport
 
-__all__ = [
-    "ACTIONS",
-    "FAILPOINTS",
-    "VARIABLE",
-    "around",
-    "heard",
-    "is_cut",
-    "moment_of_hearing",
-    "moment_of_sending",
-    "parse",
-    "reached",
-    "reporting",
-    "sending",
-]
-
 VARIABLE: Final = "RINGREDUCE_FAILPOINT"
 ACTIONS: Final = ("kill", "stop", "cut", "eio", "slow")
 

@@ -25,8 +25,6 @@ from tools.chaos.injectors import namespaces
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.namespaces import CLIENTS, Namespaces
 
-__all__ = ["LAPTOP", "Host", "Hosts", "why_no_ssh", "why_not"]
-
 LAPTOP = CLIENTS
 _ENTER = """set -e
 disk=$1 home=$2 disks=$3; hostname "$4"; shift 4

@@ -9,8 +9,6 @@ if TYPE_CHECKING:
     from tools.chaos.cluster import Cluster
     from tools.chaos.injectors.faults import Place
 
-__all__ = ["Links"]
-
 
 class Links(ABC):
     """Surroundings (`tools.chaos.injectors.faults.Surroundings`) whose links can be hurt.

@@ -26,11 +26,9 @@ from pathlib import Path
 from typing import Final
 
 from p2p.transport.keys import DEFAULT_CLUSTER, load_or_generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tools.chaos.injectors.faults import FaultUnavailable, Place
 from tools.chaos.injectors.links import Links
-
-__all__ = ["CLIENTS", "Namespaces", "address", "why_not"]
 
 NETWORK: Final = "10.213"
 CLIENTS: Final = 255

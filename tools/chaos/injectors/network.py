@@ -31,8 +31,6 @@ from tools.chaos.injectors import namespaces, proxies
 from tools.chaos.injectors.faults import Fault, FaultKind, FaultUnavailable, Surroundings, register
 from tools.chaos.injectors.links import Links
 
-__all__ = ["CHOICE", "Latency", "Resets", "Shape", "Slow", "Swizzle", "network", "pairs_of"]
-
 CHOICE: Final = "RINGREDUCE_CHAOS_NETWORK"
 HEALS_IN_S: Final = 6.0  # until those who were cut off are believed to be alive, and have their copies
 SLOW_BYTES_PER_S: Final = (50_000, 2_000_000)

@@ -18,8 +18,6 @@ from tools.chaos.chaos_peer import ChaosPeer, PeerState
 from tools.chaos.cluster import Cluster
 from tools.chaos.injectors.faults import Fault, FaultKind, register
 
-__all__ = ["Join", "Kill", "Leave", "Rolling", "Stop", "Wipe", "victim_of"]
-
 MAX_JOINERS = 4
 NEXT_OF_ROLLING_S = 2.0  # between the restarts of two peers of a rolling restart
 

@@ -34,7 +34,6 @@ from tools.chaos.injectors.links import Links
 if TYPE_CHECKING:
     from tools.chaos.cluster import Cluster
 
-__all__ = ["Proxies", "why_not"]
 
 INSIDE: Final = "127.0.0.1"
 OUTSIDE: Final = "127.0.0.2"

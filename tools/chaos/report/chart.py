@@ -15,8 +15,6 @@ from tools.chaos.report.journal import Incident, Journal
 from tools.chaos.report.recovery import JobBar, elections_of, percentile
 from tools.chaos.watching import Span
 
-__all__ = ["Course", "chart", "key", "spread"]
-
 LEFT_PX, ROW_PX, LANE_PX, AXIS_PX = 74, 30, 12, 26
 PX_A_SECOND, LEAST_PX, MOST_PX = 14.0, 1_100, 24_000
 SPREAD_BINS, SPREAD_TICKS = 80, 10

@@ -8,8 +8,6 @@ from __future__ import annotations
 import time
 from dataclasses import dataclass, field
 
-__all__ = ["Incident", "Journal"]
-
 MAX_INCIDENTS = 200_000
 
 

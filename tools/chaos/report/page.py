@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from tools.chaos.scenarios import Result
     from tools.chaos.storm import Storm
 
-__all__ = ["page", "write_storm", "write_trials"]
 
 STYLE = Path(__file__).with_suffix(".css")
 WORST_SHOWN = 6

@@ -14,8 +14,6 @@ from typing import Any
 
 from tools.chaos.report.journal import Incident, Journal
 
-__all__ = ["INJURIES", "Election", "JobBar", "elections_of", "percentile", "recoveries_of"]
-
 INJURIES = frozenset({"kill", "stop", "leave", "cut", "ended"})
 
 

@@ -12,8 +12,6 @@ from tools.chaos.table.program import ALLOCATE, CONCURRENCY, CRASH, GO
 from tools.chaos.table.ring import FIRST
 from tools.chaos.table.trial import HOLD, Attempt, Trial, Wrong
 
-__all__ = ["COLUMNS", "Column", "Missed"]
-
 BEFORE_FAULT = 4  # attempts
 WHILE_FULL = 4
 RETURN_S = 5.0

@@ -23,8 +23,6 @@ from p2p.transport.key_source import KeySource
 from tools.chaos import proc
 from tools.chaos.injectors.hosts import LAPTOP, Hosts
 
-__all__ = ["FIRST", "Ring", "kill_tree"]
-
 PEERS = 3
 FIRST = "host-0"
 ANSWER_LIMIT_S = 5.0

@@ -24,8 +24,6 @@ from tools.chaos.table.ring import Ring
 from tools.chaos.table.trial import Trial, Wrong
 from tools.chaos.table.ways import WAYS, Way
 
-__all__ = ["run_table"]
-
 MAX_MISSES = 25  # a launch meets one peer of three
 
 

@@ -21,8 +21,6 @@ from tools.chaos.table import program
 from tools.chaos.table.ring import Ring, kill_tree
 from tools.chaos.table.ways import Way
 
-__all__ = ["HOLD", "Attempt", "Trial", "Wrong"]
-
 ITEMS = 18
 ITEM_BYTES = 300_000  # large enough to travel apart from its call
 LARGE_ITEM_BYTES = 1_200_000  # too large for a bale, so it is cached alike however calls share jobs

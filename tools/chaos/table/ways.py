@@ -6,8 +6,6 @@ import shlex
 import sys
 from dataclasses import dataclass
 
-__all__ = ["WAYS", "Way"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Way:

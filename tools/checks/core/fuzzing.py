@@ -30,8 +30,9 @@ from mapreduce.records.shuffle.run_format import read_blocks
 from mapreduce.records.shuffle.run_ranges import write_rows
 from mapreduce.records.values import key_bytes
 from mapreduce.records.values.columns import pack_column, unpack_column
-from mapreduce.records.values.keeping import ATOMS, kept_lists
+from mapreduce.records.values.keeping import kept_lists
 from mapreduce.records.values.keys import in_key_order
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.records.values.memory_sizes import large_bytes, next_chunk
 from tools.checks.core import blocks, groups, named_rows, row_blocks, sorts, stages, strings, summaries
 from tools.checks.core.data import Data

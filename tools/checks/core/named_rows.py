@@ -22,8 +22,9 @@ from mapreduce.records.outputs import cells
 from mapreduce.records.outputs.named_rows import encoded_objects
 from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.values.json_text import text_of
-from mapreduce.records.values.keeping import ATOMS, keep
+from mapreduce.records.values.keeping import keep
 from mapreduce.records.values.keys import HASH_LIBRARY
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.steps.operations import LEFT, RIGHT, UNMATCHED, Join
 from mapreduce.steps.plain import JoinForm
 from mapreduce.steps.step_joins import BROADCAST_JOINS, BroadcastJoin, join_of_steps

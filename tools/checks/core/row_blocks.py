@@ -11,7 +11,8 @@ from typing import Any
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.columns import pack_marked
-from mapreduce.records.values.keeping import ATOMS, kept_pairs
+from mapreduce.records.values.keeping import kept_pairs
+from mapreduce.records.values.kinds import ATOMS
 
 
 def _rows(pairs: list[Any]) -> list[Any]:

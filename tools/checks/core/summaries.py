@@ -13,7 +13,8 @@ from typing import Any
 from mapreduce.errors import JobError
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.groups import Groups
-from mapreduce.records.values.keeping import ATOMS, keep
+from mapreduce.records.values.keeping import keep
+from mapreduce.records.values.kinds import ATOMS
 from mapreduce.steps.operations import FUNCTIONS, Aggregate, Top
 from mapreduce.steps.plain_summaries import AggregateForm, summary_form
 

@@ -17,8 +17,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import LAPTOP, Hosts, why_no_ssh
 
-__all__ = ["PARTS", "check"]
-
 PARTS = ("here", "hosts", "large-here", "large-hosts")
 LARGE_MEGABYTES = 2_000
 COMMAND = "gzip -nc {} >{out}/{/.}.gz; wc -c <{}"

@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.versions import PYTHON
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.release.environments import ROOT, run
 
-__all__ = ["LAPTOPS", "Laptop", "build_wheel", "other_python", "write_model"]
-
 LIBRARIES = ("numpy", "pandas", "scikit-learn")
 MODEL = """import numpy as np
 import pandas as pd

@@ -14,8 +14,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import LAPTOP, Host, Hosts, why_not
 
-__all__ = ["check"]
-
 ROUNDS, FILES = 30, 8
 # In these rounds the script's own machine is lost, and in the others the oldest one.
 OWN_LOSSES, OTHER_LOSSES = (6, 13), (19, 23, 27)

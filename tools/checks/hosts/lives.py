@@ -10,8 +10,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import LAPTOP, Hosts, why_not
 
-__all__ = ["check"]
-
 ROUNDS = 6
 CUTS_S = {1: 6.0, 3: 16.0}  # by round
 LIMIT_S = 200.0

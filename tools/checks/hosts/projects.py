@@ -24,8 +24,6 @@ from tools.chaos.injectors.hosts import LAPTOP, Hosts, why_no_ssh
 from tools.checks.hosts.laptops import LAPTOPS, Laptop, build_wheel, other_python, write_model
 from tools.release.environments import ROOT
 
-__all__ = ["check"]
-
 EDIT_LIMIT_BYTES = 100_000
 EDIT_LIMIT_S = 1.0
 EDITS = 3

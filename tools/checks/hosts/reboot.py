@@ -15,8 +15,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import LAPTOP, Hosts, why_no_ssh
 
-__all__ = ["check"]
-
 LIMIT_S = 200.0
 PROGRAMS = {
     "crontab": 'touch ~/table; if [ "$1" = -l ]; then cat ~/table; else cat >~/table; fi',

@@ -19,8 +19,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import Host, Hosts, why_not
 
-__all__ = ["check"]
-
 PROGRAMS = ("munged", "slurmctld", "slurmd", "salloc", "sbatch", "srun", "sinfo", "squeue", "scontrol")
 LIMIT_S = 120.0
 CONFIGURATION = """ClusterName=check

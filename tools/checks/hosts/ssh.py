@@ -12,8 +12,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import LAPTOP, Hosts, why_no_ssh
 
-__all__ = ["check"]
-
 FIRST_ANSWER_LIMIT_S = 30.0
 LATER_LIMIT_S = 0.3
 ROUNDS = 7

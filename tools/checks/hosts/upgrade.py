@@ -15,8 +15,6 @@ from pathlib import Path
 from tools.chaos.injectors.faults import FaultUnavailable
 from tools.chaos.injectors.hosts import LAPTOP, Hosts, why_no_ssh
 
-__all__ = ["FAULTS", "Laptop", "check", "story"]
-
 # `up` is killed when it has printed these words.
 KILLS = {"kill-install": "installing", "kill-stop": "stopping the peers", "kill-start": "started at"}
 FAULTS = ("none", *KILLS, "host-off")

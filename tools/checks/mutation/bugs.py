@@ -15,8 +15,6 @@ from pathlib import Path
 
 from tools.checks.mutation.rules import Slip, slips
 
-__all__ = ["Bug", "BugError", "drawn", "from_patch"]
-
 
 class BugError(Exception):
     """A bug cannot be made: a patch does not fit, or no module offers a place for a slip."""

@@ -19,8 +19,6 @@ from tools.checks.mutation.rounds import verdicts
 from tools.checks.mutation.sample import sampled
 from tools.checks.mutation.trial import Budget, Verdict
 
-__all__ = ["add_options", "run"]
-
 INTERRUPTED = 130
 ROOT = Path(__file__).parents[3]
 

@@ -14,8 +14,6 @@ from tools.checks.mutation.bugs import BugError
 from tools.checks.mutation.reach import PACKAGES
 from tools.checks.mutation.rules import slips
 
-__all__ = ["SUPPORTING", "argued_modules", "safety_core"]
-
 # "Why not" and "Why these values" explain a choice, and promise nothing.
 _ARGUMENT = re.compile(r"\n\n\*?(Safety\b|Why (?!not |these values))")
 

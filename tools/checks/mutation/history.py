@@ -14,8 +14,6 @@ from pathlib import Path
 from tools.checks.mutation.bugs import BugError
 from tools.checks.mutation.reach import PACKAGES
 
-__all__ = ["changed_lines", "changed_tests", "related_tests", "tests_of_line"]
-
 _MAX_RELATED_FILES = 4  # for each module; every one costs a traced run
 _HUNK = re.compile(r"^@@ \S+ \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
 _NEW_PATH = re.compile(r"^\+\+\+ (.+\.py)$", re.MULTILINE)

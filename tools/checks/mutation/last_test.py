@@ -7,8 +7,6 @@ from pathlib import Path
 
 import pytest
 
-__all__ = ["LAST_TEST_FILE"]
-
 LAST_TEST_FILE = "RINGREDUCE_LAST_TEST_FILE"
 
 # Read once: tests clear their environment.

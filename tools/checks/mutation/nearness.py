@@ -19,8 +19,6 @@ from typing import Any, Literal
 from tools.checks.mutation.reach import PACKAGES, REACH_FILE
 from tools.checks.mutation.trees import Tree
 
-__all__ = ["Distance", "Reach", "Selection", "Test"]
-
 _CACHE = ".pytest_cache/reach"
 _MARKS = {"quick": "not slow", "gate": "not slow or gate", "all": ""}
 _FILES_AT_ONCE = 12

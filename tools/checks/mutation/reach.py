@@ -18,8 +18,6 @@ from typing import Any
 
 import pytest
 
-__all__ = ["PACKAGES", "REACH_FILE"]
-
 PACKAGES = ("membership", "mapreduce", "p2p")
 REACH_FILE = "RINGREDUCE_REACH_FILE"
 

@@ -26,8 +26,6 @@ from typing import IO, Any
 
 import pytest
 
-__all__ = ["WALL_OVER_CPU", "CannotExchange", "CannotTest", "Outcome", "ResidentTests"]
-
 WALL_OVER_CPU = 10  # other processes need their share of the machine
 _NOT_EXCHANGED = 99  # an exit code
 

@@ -17,8 +17,6 @@ from tools.checks.mutation.nearness import Distance, Reach, Selection, Test
 from tools.checks.mutation.trees import Tree
 from tools.checks.mutation.trial import Budget, Verdict, try_seeds, try_tests, within
 
-__all__ = ["verdicts"]
-
 Trial = Callable[[Verdict, Tree], Verdict]
 
 

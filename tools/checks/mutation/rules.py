@@ -13,8 +13,6 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
-__all__ = ["Slip", "slips"]
-
 _TOLD = re.compile(
     r"(^|_)(assert_never|failpoint|log|note|debug|info|warning|print|add_note|text|why|said|title|describe|counters|copies_made|bytes_sent)s?$"
 )

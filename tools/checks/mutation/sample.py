@@ -17,8 +17,6 @@ from pathlib import Path
 from tools.checks.mutation.bugs import Bug, BugError, Change
 from tools.checks.mutation.rules import Slip, slips
 
-__all__ = ["SURVIVORS", "Planted", "Survivor", "keyed_slips", "recorded_survivors", "sampled"]
-
 SURVIVORS = "tools/checks/mutation/survivors.toml"
 
 

@@ -14,8 +14,6 @@ from tools.checks.mutation.sample import SURVIVORS, Planted, Survivor, recorded_
 from tools.checks.mutation.trial import Verdict
 from tools.checks.mutation.whole_files import verdicts_in_time
 
-__all__ = ["check", "files_to_run", "summary"]
-
 _MAX_FILES = 4  # of each kind, for one bug; a survivor runs them all
 
 

@@ -17,8 +17,6 @@ from pathlib import Path
 from tools.checks.mutation.bugs import Bug
 from tools.checks.mutation.resident import WALL_OVER_CPU, CannotExchange, Outcome, ResidentTests
 
-__all__ = ["Ended", "Tree"]
-
 _FOLDERS = ("membership", "mapreduce", "p2p", "tools", "tests", "docs")
 _MEMORY_KB = 8 << 20  # a loop that never ends may collect things for ever
 _STOPPED = (-signal.SIGXCPU, -signal.SIGKILL)

@@ -12,8 +12,6 @@ from tools.checks.mutation.nearness import Test
 from tools.checks.mutation.resident import CannotTest
 from tools.checks.mutation.trees import Tree
 
-__all__ = ["Budget", "Verdict", "try_seeds", "try_tests", "within"]
-
 _START_S = 15.0  # of CPU: what Python, pytest and imports may take
 _SLOWER = 4  # a test that a bug makes so many times slower hangs
 _REGISTERS = re.compile(r"membership/consensus/")

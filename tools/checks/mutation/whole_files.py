@@ -19,8 +19,6 @@ from tools.checks.mutation.last_test import LAST_TEST_FILE
 from tools.checks.mutation.trees import Tree
 from tools.checks.mutation.trial import Verdict
 
-__all__ = ["verdicts_in_time"]
-
 _ROUNDS = ("not slow", "slow and gate")
 HANG_S = 60.0  # a test that takes longer has failed
 _CPU_LIMIT_S = 600

@@ -24,8 +24,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-__all__ = ["Outcome", "check"]
-
 _HEAD = """import abc, collections, contextlib, dataclasses, enum, functools, operator
 import threading, types, typing
 """

@@ -7,8 +7,6 @@ import os
 from collections.abc import Callable
 from functools import cache
 
-__all__ = ["CLIENTS", "ask", "keep_on_loopback"]
-
 HOST = "127.0.0.1"
 KEY = "dummy"
 MODEL = "a-model"

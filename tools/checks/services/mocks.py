@@ -16,8 +16,6 @@ from typing import Any, NamedTuple
 
 from tools.checks.services.clients import HOST
 
-__all__ = ["REFUSALS", "Service", "label_of", "serving"]
-
 CALL_S = 0.05
 
 

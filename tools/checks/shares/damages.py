@@ -9,8 +9,6 @@ from contextlib import suppress
 from pathlib import Path
 from random import Random
 
-__all__ = ["Stray", "damage_kept_folders"]
-
 LONG_AGO_S = 10**9
 NAMES = ("a", "left", ".hidden", "__pycache__")
 

@@ -28,7 +28,7 @@ from mapreduce.system.sharing.working_folder import WorkingFolder
 from mapreduce.tasks.child import shared_folder
 from mapreduce.tasks.common.orders import CallReport, ScriptAnswer, ScriptQuestion
 from mapreduce.tasks.noticing import hooks
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blobs import Extent
 from p2p.blocks import RingPath
 from p2p.extensions.shares.peer.host import ShareHost

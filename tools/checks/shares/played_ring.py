@@ -43,7 +43,7 @@ from p2p.extensions.shares.peer import folder, host
 from p2p.extensions.shares.peer.kept import users
 from p2p.messages.calls import ChannelClosed
 from p2p.messages.shares import MAX_MESSAGE_BYTES, FromFolder, ToFolder
-from p2p.storage.segments import WHOLE
+from p2p.storage.entries import WHOLE
 from tools.checks.shares.judging import Result
 from tools.checks.shares.layouts import BYSTANDERS_TEXT
 from tools.checks.shares.operations import SHARED

@@ -12,8 +12,6 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-__all__ = ["ACCOUNT", "STORES", "STORES_VARIABLE", "running"]
-
 STORES = ("s3", "gcs", "azure")
 STORES_VARIABLE = "RINGREDUCE_TEST_STORES"
 ACCOUNT = "testaccount"

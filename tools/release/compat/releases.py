@@ -8,8 +8,6 @@ from pathlib import Path
 
 from tools.release.environments import ROOT
 
-__all__ = ["PREVIOUS", "PREVIOUS_COMMIT", "SAMPLES", "export", "numbers_of", "recorded"]
-
 PREVIOUS = "0.14.0"
 PREVIOUS_COMMIT = "1c02cefa"
 

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from mapreduce.engines.protocol.effects import RunTask, TaskOutput
 from mapreduce.engines.protocol.failures import INPUT_GONE, NOT_BEGUN
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import Failure, StageKind
+from mapreduce.engines.protocol.outcome import Failure, StageKind
 from mapreduce.engines.ring.worker.extra_slots import EXTRA_SLOTS
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.fragments import Restart
@@ -20,8 +20,6 @@ from tools.simulation.jobs.engine import Made, Run, make
 from tools.simulation.jobs.store import SegmentMissing, Store, segment_of
 from tools.simulation.jobs.swarm import Life
 from tools.simulation.world import Violation
-
-__all__ = ["Attempts"]
 
 # Of shorter ones a slot may be given several at a time.
 LONG_TASK_S = 0.05

@@ -6,13 +6,11 @@ the stand-in of the data plane says (`transfers`) exists in this world only, and
 
 from __future__ import annotations
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.leader_worker import JOB_KINDS
 from p2p.messages.wire import Envelope, WireFormat
 from tools.simulation.jobs.transfers import SimFetch, SimFetched, SimPush, SimPushed
 from tools.simulation.node import Node
-
-__all__ = ["JobsCodec"]
 
 
 class JobsCodec:

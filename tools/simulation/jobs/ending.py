@@ -10,13 +10,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from tools.simulation.jobs.invariants import SeenJob
 from tools.simulation.jobs.process import process_of, store_of
 from tools.simulation.jobs.workloads import workload
 from tools.simulation.world import Violation, World
-
-__all__ = ["unfinished"]
 
 
 def unfinished(world: World, jobs: Sequence[SeenJob], *, gentle: bool) -> str | None:

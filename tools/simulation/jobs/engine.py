@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.packing.specs.spec import PackedColumn
 from mapreduce.plan import Split
 from mapreduce.records.shuffle.run_ranges import RunRange
@@ -24,8 +24,6 @@ from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.child.task_files import SharedRuns
 from mapreduce.tasks.common.orders import MapOrder, Order, ReduceOrder, SampleOrder, StepSetup, TaskDone
 from tools.simulation.jobs.workloads import SPLIT_BYTES, Workload, scratch
-
-__all__ = ["Made", "Run", "make"]
 
 MEMORY_BYTES = 256 << 20
 

@@ -20,7 +20,8 @@ from dataclasses import dataclass, field
 
 from mapreduce.engines.protocol.change_kinds import Lost, Proposal, Redo
 from mapreduce.engines.protocol.effects import FreeRuns, RunTask
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import StageGraph
 from p2p.messages.leader_worker import pack_record, unpack_record
 from tools.simulation.jobs.misfortunes import Luck
@@ -29,8 +30,6 @@ from tools.simulation.jobs.surroundings import HonestRegister, Watch
 from tools.simulation.jobs.swarm import Swarm
 from tools.simulation.node import Node
 from tools.simulation.world import Violation, World
-
-__all__ = ["Invariants", "SeenJob"]
 
 # So long after somebody came or went, everybody has heard of it and what was proposed before is chosen.
 CALM_S = 4.0

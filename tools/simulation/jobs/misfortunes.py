@@ -26,8 +26,6 @@ from tools.simulation.kinds import Fault
 from tools.simulation.node import Node
 from tools.simulation.world import World
 
-__all__ = ["GENTLE", "ROUGH", "Luck", "Misfortunes", "SparingNemesis"]
-
 GENTLE = (
     Fault.DROP,
     Fault.DUPLICATE,

@@ -30,15 +30,14 @@ from mapreduce.engines.ring.worker.output_pushes import OutputPushes
 from mapreduce.engines.ring.worker.stage_offer import StageOffer
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.engines.ring.worker.worker_job import WorkerJob
-from membership.view import NodeId, View
+from membership.bounds import NodeId
+from membership.view import View
 from tools.simulation.jobs.attempts import Attempts
 from tools.simulation.jobs.engine import Run
 from tools.simulation.jobs.process import JobProcess
 from tools.simulation.jobs.seeds import Apply
 from tools.simulation.jobs.store import Segment, SegmentMissing, Store, segment_of
 from tools.simulation.jobs.transfers import Transfers
-
-__all__ = ["PLANTS", "Plant"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,7 +49,8 @@ from mapreduce.engines.protocol.messages import (
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.job_endings import dissolve_of
 from mapreduce.engines.ring.leader.leader import Leader
-from membership.view import NodeId, View
+from membership.bounds import NodeId
+from membership.view import View
 from tools.simulation.jobs.attempts import Attempts
 from tools.simulation.jobs.store import Store
 from tools.simulation.jobs.surroundings import session_of
@@ -57,8 +58,6 @@ from tools.simulation.jobs.swarm import Life, Swarm
 from tools.simulation.jobs.transfers import Transfer, Transfers
 from tools.simulation.node import Node
 from tools.simulation.world import Violation
-
-__all__ = ["JobProcess", "process_of", "store_of"]
 
 NOTABLE = (AskFate, Copied, CopyOrder, DropOutputs, Missing, Returned, Revoke)
 TO_WORKER = frozenset(get_args(ToWorker))

@@ -40,8 +40,6 @@ from tools.simulation.node import Node
 from tools.simulation.trace import Trace
 from tools.simulation.world import World
 
-__all__ = ["JobsScenario", "jobs_maker"]
-
 Apply = Callable[[JobRecord, Proposal], JobRecord]
 
 SLOTS = 2

@@ -30,8 +30,6 @@ from mapreduce.engines.protocol.messages import HeldGroup
 from tools.simulation.jobs.engine import Run
 from tools.simulation.node import Disk
 
-__all__ = ["DiskFailed", "JobFault", "Segment", "SegmentMissing", "Store", "segment_of", "torn"]
-
 Key = tuple[str, int, int, int]
 
 

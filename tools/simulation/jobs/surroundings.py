@@ -18,13 +18,12 @@ from typing import Protocol
 from mapreduce.engines.protocol.change_kinds import Proposal
 from mapreduce.engines.protocol.changes import apply
 from mapreduce.engines.protocol.record import JobRecord
+from membership.bounds import NodeId
 from membership.features import said_of_us
-from membership.view import Member, NodeId, Status, View
+from membership.view import Member, Status, View
 from tools.simulation.network import Network
 from tools.simulation.node import Node
 from tools.simulation.world import World
-
-__all__ = ["HonestRegister", "Leading", "Watch", "WatchedNetwork", "session_of"]
 
 PERIOD_S = 0.25
 WATCH_PERIOD_S = 0.5

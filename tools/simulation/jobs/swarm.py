@@ -17,14 +17,13 @@ from mapreduce.engines.protocol.effects import FreeRuns, RunTask
 from mapreduce.engines.ring.leader.leader import Leader
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId, View
+from membership.bounds import NodeId
+from membership.view import View
 from tools.simulation.jobs.store import JobFault
 from tools.simulation.jobs.surroundings import HonestRegister
 from tools.simulation.jobs.workloads import Workload
 from tools.simulation.node import Node
 from tools.simulation.world import World
-
-__all__ = ["Life", "Moods", "Swarm"]
 
 PAUSED_RETRY_S = 0.05
 

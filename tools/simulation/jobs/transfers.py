@@ -16,13 +16,11 @@ from mapreduce.engines.protocol.effects import Fetch, FetchPlan, Push
 from mapreduce.engines.protocol.failures import NOT_HELD
 from mapreduce.engines.protocol.messages import Piece
 from mapreduce.engines.ring.worker.worker import Worker
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tools.simulation.jobs.attempts import Attempts
 from tools.simulation.jobs.store import DiskFailed, JobFault, Segment, SegmentMissing, Store, segment_of
 from tools.simulation.jobs.swarm import Life
 from tools.simulation.world import Violation
-
-__all__ = ["SimFetch", "SimFetched", "SimPush", "SimPushed", "Transfer", "Transfers"]
 
 RESEND_S = 0.4
 MAX_SENDS = 8

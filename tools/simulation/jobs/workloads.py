@@ -20,13 +20,12 @@ from typing import Any
 
 from mapreduce import Job, Step, TotalOrder, identity, task
 from mapreduce.engines.local.run import run
+from mapreduce.packing.specs.options import SubmitOptions
 from mapreduce.packing.specs.spec import JobCode, JobSpec
-from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.packing.specs.spec_building import spec_of
 from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.split_planning import expand
 from tools.simulation.chance import child_random
-
-__all__ = ["NAMES", "Workload", "scratch", "workload"]
 
 SPLIT_BYTES = 300
 _WORDS = [f"w{number:02d}" for number in range(60)]

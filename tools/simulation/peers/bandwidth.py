@@ -13,8 +13,6 @@ from math import inf
 
 from tools.simulation.peers.kernel import Kernel
 
-__all__ = ["Bandwidth"]
-
 
 class Bandwidth:
     """The links of all hosts.

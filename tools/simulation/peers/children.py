@@ -31,8 +31,6 @@ from p2p.tasks import preloading
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process
 
-__all__ = ["Children"]
-
 _KEPT = signal.SIGKILL
 
 

@@ -9,9 +9,10 @@ from enum import StrEnum
 from random import Random
 from typing import Any
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import JobError
-from p2p.client.files import FileClient, FileExists, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient, FileExists
 from p2p.client.swarm import Swarm
 from p2p.errors import PeerError
 from p2p.transport.key_source import KeySource
@@ -19,8 +20,6 @@ from tools.simulation.peers import jobs
 from tools.simulation.peers.interception import WALL_S
 from tools.simulation.peers.kernel import Killed, Process
 from tools.simulation.peers.machines import TOKEN
-
-__all__ = ["Done", "FileCall", "JobCall", "Users"]
 
 BLOCK_BYTES = 4_000
 INPUT_BLOCK_BYTES = 200

@@ -16,8 +16,6 @@ from tools.simulation.peers.long.stories import STORM, story_of
 from tools.simulation.peers.planted import PLANTS, Plant
 from tools.simulation.peers.seeds import Outcome, run_seed
 
-__all__ = ["find_plants", "first_noticing", "never_happened", "run"]
-
 ENOUGH_SEEDS = 100
 INTERRUPTED = 130
 SAID_EVERY_S = 5.0

@@ -22,8 +22,6 @@ from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.machines import Machine
 from tools.simulation.peers.world import PeersWorld
 
-__all__ = ["DEATHS", "Devices"]
-
 
 class _Access(Enum):
     CACHED = auto()  # the system may answer from memory: names, sizes, and writes before their sync

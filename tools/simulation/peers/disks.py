@@ -20,8 +20,6 @@ from dataclasses import dataclass, field
 from random import Random
 from typing import Any, Final
 
-__all__ = ["Disk", "Disks"]
-
 _Usage = namedtuple("_Usage", "total used free")
 ROOMY: Final = 1 << 40
 _unlink, _remove, _rename, _replace = os.unlink, os.remove, os.rename, os.replace

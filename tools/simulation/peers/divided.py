@@ -31,8 +31,6 @@ from tools.simulation.peers.slow_jobs import CALLS
 from tools.simulation.peers.story import HEALING_S, HURT_S, LONG_TTL_S, Story
 from tools.simulation.peers.world import PeersWorld
 
-__all__ = ["DividedStory"]
-
 _HARMLESS = frozenset({Fault.DOUBLED, Fault.CLOCKS, Fault.JUMP, Fault.BACK, Fault.FAILED_CALL})
 _OF_ONE_MACHINE = frozenset({Fault.CRASH, Fault.AT_MOMENT, Fault.POWER, Fault.SHUTDOWN, Fault.ROT})
 

@@ -26,8 +26,6 @@ from mapreduce.tasks.child import task_files
 from tools.chaos.injectors import hook
 from tools.simulation.peers.kernel import Kernel
 
-__all__ = ["WALL_S", "Interception", "collected"]
-
 WALL_S = 1_800_000_000.0  # of a right clock when the kernel's is 0
 PROCESS_ID = 4_242
 

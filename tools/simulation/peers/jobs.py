@@ -28,18 +28,6 @@ from tools.simulation.jobs.workloads import (
 from tools.simulation.peers.interception import WALL_S
 from tools.simulation.peers.slow_jobs import slow_jobs
 
-__all__ = [
-    "HELD",
-    "MORE_LINES",
-    "NAMES",
-    "RINGS",
-    "SLOW_NAMES",
-    "Task",
-    "inputs_on_ring",
-    "long_task",
-    "task",
-]
-
 SPLIT_BYTES = 250
 MORE_LINES = 65  # in each input of the `long_task`
 HELD: list[tuple[str, int]] = []

@@ -17,8 +17,6 @@ from typing import Any
 
 from greenlet import GreenletExit, getcurrent, greenlet
 
-__all__ = ["BEGIN_S", "Kernel", "Killed", "Process"]
-
 # A process that never waits still uses time, so that a loop without a pause ends a run and not the simulator.
 TURN_S = 0.000_2
 MAX_EVENTS_AT_ONCE = 100_000

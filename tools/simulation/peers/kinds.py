@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from enum import StrEnum
 
-__all__ = ["OF_LONG_STORIES", "ON_PURPOSE", "Fault"]
-
 
 class Fault(StrEnum):
     """One way in which the world can hurt its peers."""

@@ -20,13 +20,11 @@ from p2p.process import clock_file, runner
 from p2p.process.config import PeerConfig
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import KeySet, Token, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 from tools.simulation.peers.disks import Disk
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process
 from tools.simulation.peers.network import End, Network
-
-__all__ = ["PORT", "TOKEN", "Machine", "install"]
 
 PORT = 7_000
 

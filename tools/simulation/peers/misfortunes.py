@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from tools.simulation.peers.kernel import Process
     from tools.simulation.peers.world import PeersWorld
 
-__all__ = ["Misfortunes", "draw_faults"]
 
 _OF_FRAMES = (Fault.LOST, Fault.DELAYED, Fault.DOUBLED, Fault.REORDERED, Fault.FORMER)
 _STANDING = (*_OF_FRAMES, Fault.CLOCKS, Fault.SLOW_SYNC, Fault.AT_MOMENT)

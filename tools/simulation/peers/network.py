@@ -40,8 +40,6 @@ from p2p.transport.keys import KeySet
 from tools.simulation.peers.bandwidth import Bandwidth
 from tools.simulation.peers.kernel import Kernel, Process
 
-__all__ = ["End", "Network", "NetworkFaults"]
-
 CONNECT_S = 2.0
 RECONNECT_S = 0.1
 BULK_ON_ITS_WAY = 4

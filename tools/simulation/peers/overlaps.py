@@ -13,13 +13,11 @@ from itertools import combinations
 from math import inf
 from typing import Any
 
-from mapreduce.engines.protocol.messages import Phase
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.worker.held import Held
 from tools.simulation.peers.machines import Machine
 from tools.simulation.peers.network import Network
-
-__all__ = ["RETURN_S", "Overlaps"]
 
 RETURN_S = 5.0
 LOSSY_RETURN_S = 20.0  # while messages are lost or late, or syncs are slow

@@ -15,7 +15,7 @@ from typing import Any
 from mapreduce.context import TaskContext
 from mapreduce.engines.kept import step_planning
 from mapreduce.engines.protocol import divisions
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.leader import lock_manager, peer_deaths
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.fragment_grants import FragmentGrants
@@ -61,8 +61,6 @@ from p2p.storage.store import Store
 from p2p.storage.votes import VoteStore
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.long.stories import DIVIDED, SAVED, STORM
-
-__all__ = ["PLANTS", "Plant"]
 
 
 @dataclass(frozen=True, slots=True)

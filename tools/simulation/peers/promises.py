@@ -19,8 +19,6 @@ from mapreduce.engines.protocol.record import JobRecord
 from tools.simulation.peers.clients import Done, FileCall
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["Copies", "Item", "Winners", "is_certain", "names_given_twice", "possible_contents"]
-
 LOOK_EVERY_S = 0.5
 FORGIVEN_S = 30.0
 """A copy that a fault took counts for so long with those who have not heard of it."""

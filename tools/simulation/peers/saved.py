@@ -30,8 +30,6 @@ from tools.simulation.peers.slow_jobs import CALLS, Call
 from tools.simulation.peers.story import LONG_TTL_S
 from tools.simulation.peers.world import PeersWorld
 
-__all__ = ["SavedStory", "is_calm"]
-
 ROW_S = 0.5
 SAVE_EVERY_S = 1.2
 UNSAVED_CALLS = int(SAVE_EVERY_S / ROW_S) + 1  # and one while the save is on its way

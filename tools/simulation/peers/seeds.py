@@ -53,8 +53,6 @@ from tools.simulation.peers.story import Story
 from tools.simulation.peers.threads import install_threads
 from tools.simulation.peers.world import PeersWorld, Violation
 
-__all__ = ["Outcome", "run_calmly", "run_seed"]
-
 
 @dataclass(slots=True)
 class Outcome:

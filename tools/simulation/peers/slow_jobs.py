@@ -9,8 +9,6 @@ from typing import Any
 
 from mapreduce import Job, Step, task
 
-__all__ = ["CALLS", "Call", "disturb", "slow_jobs"]
-
 Call = tuple[str, str, str]
 """Run, function and row."""
 CALLS: Counter[Call] = Counter()

@@ -26,8 +26,6 @@ from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.machines import PORT, Machine
 from tools.simulation.peers.world import PeersWorld, Violation
 
-__all__ = ["Story"]
-
 HURT_S = 16.0
 HEALING_S = 120.0
 LONG_TTL_S, SHORT_TTL_S = 600.0, 40.0

@@ -14,8 +14,6 @@ from p2p.storage import io_threads, removals, syncing
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel, Process
 
-__all__ = ["install_threads"]
-
 LONG_S = 3_600.0
 
 

@@ -19,8 +19,6 @@ from tools.simulation.peers.misfortunes import Misfortunes, draw_faults
 from tools.simulation.peers.network import Network
 from tools.simulation.peers.overlaps import Overlaps
 
-__all__ = ["PeersWorld", "Violation"]
-
 PAUSED_S = 20.0  # no pause is longer, with what follows from it
 DRAIN_LIMIT_S = 20.0  # of a peer that leaves, as in `p2p.peer.loop`
 

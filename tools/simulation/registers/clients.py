@@ -14,15 +14,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from random import Random
 
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.effects import Committed, QuorumLost
-from membership.consensus.register import AcceptorId, Change, Group, GroupPlace, Record
+from membership.consensus.register import Change, Group, GroupPlace, Record
 from membership.errors import UnknownRegister
 from tools.simulation.node import Node
 from tools.simulation.registers.history import CLOSING, LogHistory
 from tools.simulation.registers.host import is_led, log_of, payload_of, registers_of
 from tools.simulation.world import World
-
-__all__ = ["Clients", "Operation", "Register"]
 
 PATIENCE_S = 4.0
 DESPERATE_AFTER = 6  # attempts; then a client that finds no leader proposes by itself, and so learns why

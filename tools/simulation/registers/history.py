@@ -30,8 +30,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-__all__ = ["CLOSING", "LogHistory", "NotLinearizable"]
-
 CLOSING = "!"  # a token that begins so closes the log
 
 

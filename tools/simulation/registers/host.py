@@ -12,28 +12,18 @@ from collections.abc import Callable
 from random import Random
 from typing import get_args
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import RegisterEffect, RegisterEvent, Report, Save, SendTo
 from membership.consensus.messages import Accept, Accepted, RegisterMessage
-from membership.consensus.register import AcceptorId, Ballot, BallotSource
+from membership.consensus.register import Ballot, BallotSource
 from membership.consensus.registers import Registers
-from membership.view import NodeId
 from p2p.messages.roles import Role
 from p2p.messages.wire import Envelope, Kind, WireFormat
 from tools.simulation.node import Node
 from tools.simulation.registers.history import CLOSING
 from tools.simulation.world import Violation
-
-__all__ = [
-    "RegisterCodec",
-    "RegisterProcess",
-    "closes",
-    "disk_of",
-    "is_led",
-    "log_of",
-    "payload_of",
-    "registers_of",
-]
 
 VOTE = "vote "
 

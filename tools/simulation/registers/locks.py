@@ -35,12 +35,11 @@ from mapreduce.engines.protocol.lock_protocol import (
 )
 from mapreduce.engines.ring.leader.lock_manager import LockManager, ManagerEffect
 from mapreduce.engines.ring.worker.lock_claims import ClaimsEffect, LockClaims
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.locks import LockTable, amend, locks_in
-from membership.consensus.register import AcceptorId, Change, Record
-from membership.view import NodeId
+from membership.consensus.register import Change, Record
 from tools.simulation.world import Violation
-
-__all__ = ["FAULTS", "LockWorld"]
 
 JOB = "0" * 32
 TICK_S = 0.1

@@ -13,7 +13,9 @@ from typing import Any
 
 from msgspec import structs
 
+from membership.bounds import NodeId
 from membership.consensus.acceptor import Acceptor
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import Committed, RegisterEffect, Report, Save, SendTo
 from membership.consensus.messages import (
@@ -29,21 +31,9 @@ from membership.consensus.messages import (
 )
 from membership.consensus.phases import Phase
 from membership.consensus.proposer import Proposer
-from membership.consensus.register import (
-    NO_BALLOT,
-    AcceptorId,
-    BallotSource,
-    Change,
-    Group,
-    Record,
-    majority,
-    successor,
-)
+from membership.consensus.register import NO_BALLOT, BallotSource, Change, Group, Record, majority, successor
 from membership.consensus.registers import Registers
-from membership.view import NodeId
 from tools.simulation.registers.host import RegisterProcess
-
-__all__ = ["PLANTS", "Plant"]
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,10 +8,8 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.lock_protocol import AmendLocks
 from mapreduce.engines.ring.leader.lock_manager import LockManager, ManagerEffect
+from membership.bounds import NodeId
 from membership.consensus.locks import Lock, LockTable
-from membership.view import NodeId
-
-__all__ = ["PLANTS", "LockPlant"]
 
 
 @dataclass(frozen=True, slots=True)

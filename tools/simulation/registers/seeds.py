@@ -19,6 +19,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from random import Random
 
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import (
     Committed,
@@ -28,9 +30,8 @@ from membership.consensus.effects import (
     RegisterEvent,
 )
 from membership.consensus.messages import Accept, Accepted, Born, Promise, RegisterMessage
-from membership.consensus.register import AcceptorId, Group, Record, majority, next_group
+from membership.consensus.register import Group, Record, majority, next_group
 from membership.consensus.registers import Registers
-from membership.view import NodeId
 from tools.simulation.chance import child_random
 from tools.simulation.faults import Nemesis, SwarmConfig, draw_swarm_config
 from tools.simulation.kinds import Fault
@@ -48,8 +49,6 @@ from tools.simulation.registers.host import (
 )
 from tools.simulation.trace import Trace
 from tools.simulation.world import ObjectCodec, Violation, World
-
-__all__ = ["RegisterScenario", "register_maker"]
 
 PHASE_S = (8.0, 25.0)
 HEALING_LIMIT_S = 30.0

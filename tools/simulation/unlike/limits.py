@@ -9,8 +9,6 @@ from __future__ import annotations
 
 from tools.simulation.unlike.rings import Case
 
-__all__ = ["least_bytes", "links_s", "slots_s"]
-
 
 def least_bytes(case: Case) -> int:
     """Return what the peers must send each other."""

@@ -12,8 +12,6 @@ from mapreduce.tasks.attempts import order_running, watching
 from tools.simulation.peers.interception import Interception
 from tools.simulation.peers.kernel import Kernel
 
-__all__ = ["install_samplers"]
-
 
 class _Sampler:
     """As much of a `Sampler` as an attempt uses. It has no thread, and takes no stacks."""

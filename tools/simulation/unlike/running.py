@@ -7,7 +7,7 @@ import pickle
 from collections import Counter
 from dataclasses import dataclass, field
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.packing.user_code.code import Code
 from p2p.client.swarm import Swarm
 from tools.simulation.peers.long.ring import Ring
@@ -18,8 +18,6 @@ from tools.simulation.unlike import work
 from tools.simulation.unlike.progress import install_samplers
 from tools.simulation.unlike.rings import Case, Host
 from tools.simulation.unlike.scaling import scale_down
-
-__all__ = ["Figures", "Share", "run_case"]
 
 REPORT_S = 0.005  # of a child, besides its rows
 REST_S = 5.0  # before each job

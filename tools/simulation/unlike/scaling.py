@@ -15,8 +15,6 @@ from p2p.peer import large_frames
 from p2p.transfers import pace
 from tools.simulation.peers.interception import Interception
 
-__all__ = ["scale_down"]
-
 _PACKAGES = ("p2p.", "mapreduce.engines.ring.", "mapreduce.packing.specs.job_sizes")
 # Besides these, all speeds shrink: the constants whose names end in BYTES_PER_S.
 _SIZES = {

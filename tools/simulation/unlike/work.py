@@ -9,8 +9,6 @@ from mapreduce import FixedLength, Job
 from tools.simulation.peers.kernel import Kernel
 from tools.simulation.unlike.rings import Case, Host
 
-__all__ = ["KEY_BYTES", "Processors", "job_of"]
-
 KEY_BYTES = 4
 LEAST_SLEEP_S = 0.05  # a sleep for each row would take most of a run's CPU time
 

@@ -39,8 +39,6 @@ from mapreduce.engines.kept.versions.version_walk import VersionWalk
 from mapreduce.packing.user_code.blanks import Blank
 from mapreduce.tasks.caching.cached import Setting
 
-__all__ = ["Version", "version_of"]
-
 VERSION_BYTES = 16
 
 

@@ -17,8 +17,6 @@ from typing import Any
 from mapreduce.engines.kept.versions.our_subclasses import counted_fields, counted_metadata
 from mapreduce.packing.user_code.state.definitions import closed_values, is_own, module_of
 
-__all__ = ["classes_of_rows", "members_of_rows", "written_members"]
-
 _DECLARATIONS = frozenset(
     {"__annotations__", "__attrs_attrs__", "__private_attributes__"}
     | {"__struct_config__", "__struct_defaults__", "__struct_encode_fields__"}

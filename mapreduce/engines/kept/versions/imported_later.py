@@ -18,8 +18,6 @@ from mapreduce.packing.user_code.state.definitions import is_own, spec_of, with_
 from mapreduce.packing.user_code.whose_code import is_users_file
 from mapreduce.system.optional_files import bytes_in
 
-__all__ = ["LaterImports"]
-
 _FIND_ANY_FUNCTION = frozenset({"__dict__", "eval", "exec", "getattr", "getmembers", "globals", "vars"})
 
 

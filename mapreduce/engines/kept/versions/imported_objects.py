@@ -37,8 +37,6 @@ from mapreduce.packing.user_code.state.unpicklable import held_by_modules
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, names_of
 from mapreduce.tasks.caching.cached import Setting
 
-__all__ = ["difference_from", "settings_among"]
-
 MAX_VALUES = 2_000  # of one object; the outermost come first
 MAX_ITEMS = 50  # of one container
 RECENT_S = 86_400.0

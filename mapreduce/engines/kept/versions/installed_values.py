@@ -24,8 +24,6 @@ from mapreduce.packing.user_code.whose_code import names_of
 from mapreduce.tasks.caching.row_keys import row_key
 from mapreduce.tasks.caching.stored_names import module_as_stored
 
-__all__ = ["is_handle", "lasting_content", "shortest_name"]
-
 # By package, the base classes of what only leads to a service, a file, a log or another thread.
 _HANDLES = {
     "_io": "BufferedRandom BufferedReader BufferedWriter FileIO TextIOWrapper",

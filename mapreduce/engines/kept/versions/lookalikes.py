@@ -20,8 +20,6 @@ from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.planned import PlannedJob
 from mapreduce.tasks.caching.result_entries import Stored
 
-__all__ = ["or_lookalike"]
-
 _SPECIAL_METHOD = re.compile(r"`\w+\.__\w+__`")
 
 

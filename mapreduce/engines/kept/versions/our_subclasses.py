@@ -20,8 +20,6 @@ from mapreduce.planned import PlannedStep
 from mapreduce.records.readers import Text
 from mapreduce.tasks.caching.stored_names import READER_FIELDS, STEP_FIELDS, STORED_DEFAULTS
 
-__all__ = ["counted_fields", "counted_metadata", "counted_pickle", "counted_values", "is_reader"]
-
 _BASES: Final = [
     "Csv",
     "FixedLength",

@@ -32,8 +32,6 @@ from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS
 from mapreduce.packing.user_code.state.reach import Reach, reach
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 
-__all__ = ["Scratch"]
-
 _ONLY_SHOWING = frozenset({"bool", "display", "len", "print", "repr", "str", "type"})
 _READING_METHODS = frozenset({"get", "items", "keys", "most_common", "values"})
 _CONTAINERS = frozenset({"Counter", "OrderedDict", "defaultdict", "deque", "dict", "list", "set"})

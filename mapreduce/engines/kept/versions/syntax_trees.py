@@ -22,8 +22,6 @@ from types import CodeType
 from mapreduce.packing.user_code.state.bytecode import MAX_ANALYSED, constant_text, nested, uses_of
 from mapreduce.packing.user_code.whose_code import names_of
 
-__all__ = ["Function", "cells", "function_text", "parsed", "source_of", "tree_of", "tree_text"]
-
 Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Lambda
 
 _MAX_SOURCES = 4096  # files, and cells of a notebook

@@ -42,8 +42,6 @@ from mapreduce.packing.user_code.whose_code import names_of
 from mapreduce.planned import PlannedStep
 from mapreduce.system.annotations import annotations_of
 
-__all__ = ["VersionWalk"]
-
 _SET_BY_PYTHON = frozenset({"__annotations__", "__file__", "__name__", "__package__", "__spec__"})
 _READ_NO_DOCSTRINGS = frozenset({"aiohttp", "backoff", "httpx", "loguru", "requests", "tenacity", "urllib3"})
 _MAX_SEARCHED_FOR_PATHS = 100  # items of a container; more are digested in one piece

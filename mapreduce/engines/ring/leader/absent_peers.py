@@ -39,9 +39,8 @@ from mapreduce.engines.ring.leader.stalls import node_set
 from mapreduce.engines.ring.replicas.placement import lacks_room
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import InputSplit
-from membership.view import NodeId, View
-
-__all__ = ["NOBODY_ABSENT", "Absent", "AbsentPeers", "AwayBlocks", "FindAbsent", "HeldTasks", "nobody_absent"]
+from membership.bounds import NodeId
+from membership.view import View
 
 MAX_NAMED = 10
 

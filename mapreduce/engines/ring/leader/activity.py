@@ -12,9 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from mapreduce.engines.protocol.outcome import EventRecord
-from membership.view import NodeId
-
-__all__ = ["Activity"]
+from membership.bounds import NodeId
 
 WINDOW_S = 1.0
 MAX_OPEN = 256  # peers and kinds at a time; beyond that nothing is counted until the next writing

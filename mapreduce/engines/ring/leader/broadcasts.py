@@ -17,9 +17,8 @@ from mapreduce.engines.ring.leader.outbox import Outbox
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.engines.ring.replicas.placement import can_work
-from membership.view import NodeId, View
-
-__all__ = ["Broadcasts"]
+from membership.bounds import NodeId
+from membership.view import View
 
 
 @dataclass(slots=True)

@@ -10,14 +10,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.call_news import MAX_OPEN_SPANS, CallNews
-from mapreduce.engines.protocol.messages import HeldAttempt, Phase
+from mapreduce.engines.protocol.messages import HeldAttempt
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.packing.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.plan import CALLS_COUNTER, ENDED_CALLS_COUNTER, FAILED_CALLS_COUNTER
 from mapreduce.reports.traces.call_spans import Span, pack_span, unpack_spans
 from mapreduce.reports.traces.journal import Journal
-from membership.view import NodeId
-
-__all__ = ["CarriedCalls"]
+from membership.bounds import NodeId
 
 MAX_COUNT = 2**63 - 1  # of a counter in the record
 

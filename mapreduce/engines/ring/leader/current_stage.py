@@ -18,7 +18,8 @@ from dataclasses import dataclass
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import Offer, Piece
-from mapreduce.engines.protocol.record import NOBODY, Failure, JobRecord, StageKind
+from mapreduce.engines.protocol.outcome import NOBODY, Failure, StageKind
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import Stage, StageGraph, TaskInput
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
@@ -31,9 +32,8 @@ from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
 from mapreduce.system.plain_text import counted
-from membership.view import NodeId, View
-
-__all__ = ["CurrentStage"]
+from membership.bounds import NodeId
+from membership.view import View
 
 
 @dataclass(eq=False, repr=False)

@@ -12,9 +12,8 @@ from mapreduce.engines.ring.leader.peer_deaths import PeerDeaths
 from mapreduce.engines.ring.leader.workers import PeerState
 from mapreduce.engines.ring.replicas.broken_disks import why_broken
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from membership.view import NodeId, Status, View
-
-__all__ = ["Departures"]
+from membership.bounds import NodeId
+from membership.view import Status, View
 
 
 @dataclass(frozen=True, slots=True)

@@ -29,12 +29,13 @@ from math import inf
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.divisions import ASK_EVERY_S, Divisions, Gap
+from mapreduce.engines.protocol.divisions import ASK_EVERY_S, Divisions
 from mapreduce.engines.protocol.failures import INPUT_GONE, is_for_lack_of_room, is_innocent, is_of_loading
 from mapreduce.engines.protocol.messages import AskRest, Failed, GrantItem, Piece, RowRange
 from mapreduce.engines.protocol.record import Tape
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, Phase, TaskPool
+from mapreduce.engines.protocol.task_tapes import Gap
 from mapreduce.engines.ring.leader.call_retries import CallRetries
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.locality import usual_speed
@@ -45,9 +46,7 @@ from mapreduce.engines.ring.leader.suitability import Suitability
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.fragments import Fragment
-from membership.view import NodeId
-
-__all__ = ["FragmentGrants"]
+from membership.bounds import NodeId
 
 MAX_INNOCENT_FAILURES = 30  # of one task's fragments, `retry_s` apart and without a new tape
 RECOUNT_EVERY = 5  # attempts of a task that have lacked their input

@@ -28,9 +28,7 @@ from collections.abc import Callable
 
 from mapreduce.engines.ring.leader.stalls import node_set
 from mapreduce.engines.ring.replicas.placement import MAKE_ROOM
-from membership.view import NodeId
-
-__all__ = ["ReturnedTasks"]
+from membership.bounds import NodeId
 
 
 class ReturnedTasks:

@@ -19,9 +19,8 @@ from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.losses import Losses
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from membership.view import NodeId, View
-
-__all__ = ["Inventories"]
+from membership.bounds import NodeId
+from membership.view import View
 
 
 @dataclass(eq=False, repr=False)

@@ -15,13 +15,12 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import LeaderEffect, Send, StepDown
 from mapreduce.engines.protocol.messages import MAX_PACES, Dissolve
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.packing.specs.spec import JobPlan
 from membership.view import View
-
-__all__ = ["Ending", "dissolve_of"]
 
 
 def dissolve_of(plan: JobPlan, record: JobRecord) -> Dissolve:

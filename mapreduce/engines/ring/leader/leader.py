@@ -50,8 +50,8 @@ from mapreduce.engines.protocol.messages import (
     DropOutputs,
     ToLeader,
 )
-from mapreduce.engines.protocol.outcome import NOBODY
-from mapreduce.engines.protocol.record import Failure, JobRecord
+from mapreduce.engines.protocol.outcome import NOBODY, Failure
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.report_limits import reportable_failure
 from mapreduce.engines.protocol.stages import StageGraph, dropped_stages
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, FindAbsent, nobody_absent
@@ -83,9 +83,8 @@ from mapreduce.errors import Cause, RanTooLong
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.reports.report.idle_slots import few_slots_warning
 from mapreduce.system.plain_text import counted
-from membership.view import NodeId, View
-
-__all__ = ["Leader", "LeaderPhase"]
+from membership.bounds import NodeId
+from membership.view import View
 
 
 class LeaderPhase(Enum):

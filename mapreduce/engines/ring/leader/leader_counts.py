@@ -18,8 +18,6 @@ from mapreduce.engines.ring.leader.carried_calls import CarriedCalls
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.reports.traces.journal import Journal
 
-__all__ = ["LeaderCounts", "note_chosen"]
-
 
 @dataclass(slots=True)
 class LeaderCounts:

@@ -9,9 +9,7 @@ from mapreduce.engines.ring.leader.current_stage import CurrentStage
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.reports.report.idle_slots import why_idle
-from membership.view import NodeId
-
-__all__ = ["LiveProgress"]
+from membership.bounds import NodeId
 
 
 @dataclass(eq=False, repr=False)

@@ -35,14 +35,11 @@ from itertools import islice
 from math import exp, inf
 from statistics import median
 
-from mapreduce.engines.protocol.messages import Phase
-from mapreduce.engines.protocol.record import NOBODY
-from mapreduce.engines.protocol.task_pool import TaskPool
+from mapreduce.engines.protocol.outcome import NOBODY
+from mapreduce.engines.protocol.task_pool import Phase, TaskPool
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.packing.specs.spec import InputSplit
-from membership.view import NodeId
-
-__all__ = ["MARGIN", "Locality", "Locate", "StoredInput", "homes_at", "nowhere", "usual_speed"]
+from membership.bounds import NodeId
 
 # A fetch takes time from two links, which outputs and other jobs need too.
 MARGIN = 2.0

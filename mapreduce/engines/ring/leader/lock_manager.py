@@ -40,10 +40,8 @@ from mapreduce.engines.protocol.lock_protocol import (
     TellLocks,
     WantLocks,
 )
+from membership.bounds import NodeId
 from membership.consensus.locks import LockTable, Stamp
-from membership.view import NodeId
-
-__all__ = ["LockManager", "ManagerEffect"]
 
 ManagerEffect = AmendLocks | TellLocks
 

@@ -27,9 +27,7 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.failures import is_for_lack_of_room
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.ring.replicas.placement import MAKE_ROOM
-from membership.view import NodeId
-
-__all__ = ["MAX_TRIES", "MissingInputs", "Response"]
+from membership.bounds import NodeId
 
 MAX_TRIES = {FailureKind.INPUT_NOT_HERE.value: 15, FailureKind.INPUT_GONE.value: 60}
 """The most tries of one task, by kind of failure. They are `JobsConfig.retry_s` apart."""

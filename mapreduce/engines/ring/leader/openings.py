@@ -16,8 +16,8 @@ from mapreduce.context import MAX_COUNTERS
 from mapreduce.engines.protocol.change_kinds import Change, DropStages, Fail, Finish, OpenStage
 from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.key_columns import thinned
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, JobRecord, StageKind, StageTallies
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageTallies
 from mapreduce.engines.protocol.stages import Stage, StageGraph
 from mapreduce.engines.ring.replicas.link_shares import shares_of
 from mapreduce.engines.ring.replicas.placement import TargetLists, draw_target_lists, holders_ring
@@ -28,8 +28,6 @@ from mapreduce.records.columns.none_results import forgotten_returns
 from mapreduce.records.shuffle.partitioner import borders_of
 from mapreduce.records.values.columns import pack_column, unpack_column
 from membership.view import View
-
-__all__ = ["changes_after", "too_few_peers", "warnings_of"]
 
 
 def changes_after(

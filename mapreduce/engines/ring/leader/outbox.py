@@ -11,11 +11,10 @@ from collections.abc import Callable, Iterable
 
 from mapreduce.engines.protocol.effects import Announce, Happened, LeaderEffect, Send
 from mapreduce.engines.protocol.messages import ToWorker
-from mapreduce.engines.protocol.record import MAX_EVENT_CHARS, EventRecord
+from mapreduce.engines.protocol.outcome import EventRecord
+from mapreduce.engines.protocol.record import MAX_EVENT_CHARS
 from mapreduce.engines.protocol.report_limits import plain
-from membership.view import NodeId
-
-__all__ = ["Outbox"]
+from membership.bounds import NodeId
 
 
 class Outbox:

@@ -13,8 +13,6 @@ from math import inf
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.task_pool import TaskPool
 
-__all__ = ["OwnAbsence"]
-
 
 @dataclass(slots=True)
 class OwnAbsence:

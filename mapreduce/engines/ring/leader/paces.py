@@ -21,9 +21,7 @@ from math import exp, inf, log
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import MAX_PACE
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
-from membership.view import NodeId
-
-__all__ = ["MARGIN", "Paces"]
+from membership.bounds import NodeId
 
 MARGIN = log(1.25)  # a smaller difference may be chance, and does not pay for fetching a task's input
 

@@ -47,9 +47,8 @@ from mapreduce.engines.ring.leader.workers import PeerState
 from mapreduce.engines.ring.replicas.placement import DRAINING
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.plan import task_name
-from membership.view import NodeId, Status, View
-
-__all__ = ["FATAL_DEATHS", "SUSPECT_DEATHS", "PeerDeaths"]
+from membership.bounds import NodeId
+from membership.view import Status, View
 
 SUSPECT_DEATHS = 2
 FATAL_DEATHS = 4

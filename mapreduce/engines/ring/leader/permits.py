@@ -27,14 +27,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from math import inf
 
-from mapreduce.engines.protocol.messages import Phase, Working
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.messages import Working
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.stages import Stage
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId
-
-__all__ = ["Permits"]
+from membership.bounds import NodeId
 
 UNLIMITED = 1 << 30
 

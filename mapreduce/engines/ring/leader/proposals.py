@@ -36,15 +36,15 @@ from mapreduce.engines.protocol.change_kinds import (
 from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import EventRecord, Failure, JobRecord, StageKind
+from mapreduce.engines.protocol.outcome import EventRecord, Failure, StageKind
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.openings import changes_after
 from mapreduce.engines.ring.leader.stage_run import StageRun
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from membership.view import NodeId, View
-
-__all__ = ["Proposals"]
+from membership.bounds import NodeId
+from membership.view import View
 
 MAX_WAITING_EVENTS = 256
 # The length of a shortened failure. A record with this much room is not nearly full.

@@ -9,9 +9,7 @@ from mapreduce.bitmaps import bits_of, numbers_in
 from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.engines.protocol.record import Tape, changed_tapes
 from mapreduce.fragments import TapeExtent
-from membership.view import NodeId
-
-__all__ = ["RecordedTapes"]
+from membership.bounds import NodeId
 
 MAX_REMOVED = 16_384  # tapes whose late reports are recognised
 

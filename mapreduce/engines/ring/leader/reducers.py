@@ -38,9 +38,7 @@ from mapreduce.engines.ring.leader.locality import MARGIN, usual_speed
 from mapreduce.engines.ring.leader.stragglers import bytes_read
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from membership.view import NodeId
-
-__all__ = ["Reducers"]
+from membership.bounds import NodeId
 
 PARTS_MARGIN = 2.0
 

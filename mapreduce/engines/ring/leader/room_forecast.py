@@ -26,15 +26,15 @@ from math import ceil, inf
 from typing import NamedTuple
 
 from mapreduce.engines.disk_estimate import MARGIN, JobSize, StepSize, assumed_parts_bytes, assumed_step
-from mapreduce.engines.protocol.record import JobRecord, StageKind
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.stages import Stage, StageGraph
 from mapreduce.engines.ring.leader.room_watch import ADVICE
 from mapreduce.engines.ring.replicas.placement import can_work
 from mapreduce.plan import default_partitions
 from mapreduce.system.plain_text import size_text
-from membership.view import NodeId, View
-
-__all__ = ["NOTHING_STORED", "RoomForecast", "StoredInputs"]
+from membership.bounds import NodeId
+from membership.view import View
 
 LEAST_TASKS = 3  # fewer say too little for a warning
 

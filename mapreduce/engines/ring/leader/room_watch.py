@@ -28,9 +28,7 @@ from mapreduce.engines.ring.leader.stalls import node_set
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import TaskFolder
 from mapreduce.system.plain_text import seconds_text, size_text
-from membership.view import NodeId
-
-__all__ = ["ADVICE", "RoomWatch"]
+from membership.bounds import NodeId
 
 SHARE_OF_AGE = 0.1
 QUIET_S = 10.0  # without a refusal for so long, the job waits for something else

@@ -13,9 +13,7 @@ from mapreduce.engines.protocol.stages import TaskInput
 from mapreduce.packing.specs.spec import InputSplit
 from mapreduce.reports.traces.live import Live, input_name, unpack_live
 from mapreduce.system.plain_text import plain
-from membership.view import NodeId
-
-__all__ = ["RunningAttempts"]
+from membership.bounds import NodeId
 
 MAX_SHOWN = 128
 

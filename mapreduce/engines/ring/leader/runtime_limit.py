@@ -11,8 +11,6 @@ from __future__ import annotations
 
 from math import inf
 
-__all__ = ["RuntimeLimit"]
-
 
 class RuntimeLimit:
     """The limit of one job.

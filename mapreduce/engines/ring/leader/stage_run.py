@@ -30,13 +30,13 @@ from mapreduce.engines.protocol.messages import (
     Failed,
     Finished,
     HeldAttempt,
-    Phase,
     Settled,
     Working,
 )
-from mapreduce.engines.protocol.record import Failure, StageKind, StageRecord, Tape
+from mapreduce.engines.protocol.outcome import Failure, StageKind
+from mapreduce.engines.protocol.record import StageRecord, Tape
 from mapreduce.engines.protocol.stages import Stage, TaskInput, tape_stage
-from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool, TaskState
+from mapreduce.engines.protocol.task_pool import GrantedAttempt, Phase, TaskPool, TaskState
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.call_retries import CallRetries
 from mapreduce.engines.ring.leader.fragment_grants import FragmentGrants
@@ -58,9 +58,7 @@ from mapreduce.packing.specs.spec import JobPlan, PackedColumn
 from mapreduce.plan import MAX_TASKS, task_name
 from mapreduce.reports.traces.journal import records_read
 from mapreduce.system.plain_text import job_list
-from membership.view import NodeId
-
-__all__ = ["StageRun"]
+from membership.bounds import NodeId
 
 UNFIT_ADVANCES = 100  # after an outage, a peer may rest while others finish some tasks
 

@@ -12,9 +12,7 @@ from collections.abc import Callable, Iterable
 from math import inf
 
 from mapreduce.system.plain_text import job_list
-from membership.view import NodeId
-
-__all__ = ["StallWatch", "node_set"]
+from membership.bounds import NodeId
 
 
 class StallWatch:

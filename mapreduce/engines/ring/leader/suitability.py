@@ -27,8 +27,7 @@ from mapreduce.engines.protocol.messages import (
     AttemptResult,
     Failed,
 )
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, StageKind
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, StageKind
 from mapreduce.engines.protocol.rests import Rests
 from mapreduce.engines.protocol.stages import Stage, TaskInput
 from mapreduce.engines.protocol.task_pool import TaskPool, TaskState
@@ -43,9 +42,7 @@ from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.fragments import Restart
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId
-
-__all__ = ["Setback", "Suitability"]
+from membership.bounds import NodeId
 
 DISK_NOTICED_S = 15.0  # by then a peer has announced a dead disk, and its partitions are restored elsewhere
 

@@ -35,8 +35,6 @@ from mapreduce.engines.ring.leader.permits import Permits
 from mapreduce.engines.ring.leader.recorded_tapes import RecordedTapes
 from mapreduce.engines.ring.leader.running_attempts import RunningAttempts
 
-__all__ = ["SurplusAttempts"]
-
 
 @dataclass(eq=False, repr=False, kw_only=True)
 class SurplusAttempts:

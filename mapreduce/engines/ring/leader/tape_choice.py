@@ -24,8 +24,6 @@ from mapreduce.engines.protocol.record import Tape
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool
 from mapreduce.plan import MAX_TASKS
 
-__all__ = ["MAX_WITH_SAVES", "needless_tapes"]
-
 MAX_WITH_SAVES = MAX_TASKS - 1_024
 
 

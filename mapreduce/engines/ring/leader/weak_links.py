@@ -16,8 +16,6 @@ from mapreduce.engines.protocol.stages import TaskInput
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.engines.ring.leader.workers import PeerState
 
-__all__ = ["WeakLinks", "input_bytes"]
-
 HARMLESS_S = 0.1
 MARGIN = 2.0  # a late output delays the whole stage, while one more task gains little
 

@@ -23,7 +23,8 @@ from mapreduce.engines.protocol.messages import (
     ToLeader,
     Working,
 )
-from mapreduce.engines.protocol.record import Failure, JobRecord
+from mapreduce.engines.protocol.outcome import Failure
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.broadcasts import Broadcasts
 from mapreduce.engines.ring.leader.current_stage import CurrentStage
 from mapreduce.engines.ring.leader.departures import Departures
@@ -40,9 +41,8 @@ from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import Cause
 from mapreduce.plan import task_name
-from membership.view import NodeId, View
-
-__all__ = ["WorkerMessages"]
+from membership.bounds import NodeId
+from membership.view import View
 
 UNFIT = "no row works on this peer, so the step runs on the others"
 UNSAVED = "cannot save the progress of a slow task, so a failure may repeat more of its calls"

@@ -13,9 +13,8 @@ from dataclasses import dataclass, field
 
 from mapreduce.engines.protocol.messages import Claim
 from mapreduce.engines.protocol.record import JobRecord
-from membership.view import NodeId, Status, View
-
-__all__ = ["PeerState", "PeerStates", "unlogged_deaths"]
+from membership.bounds import NodeId
+from membership.view import Status, View
 
 
 @dataclass(slots=True)

@@ -20,9 +20,8 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from membership.view import Member, NodeId, Status, View
-
-__all__ = ["BROKEN", "FAILING", "broken_disks", "why_broken", "without_broken"]
+from membership.bounds import NodeId
+from membership.view import Member, Status, View
 
 FAILING: Final = "failing"  # in a member's meta; its value is the disk's error message
 BROKEN: Final = "unreadable: "  # that value begins so if the disk is broken

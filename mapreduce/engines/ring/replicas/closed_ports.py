@@ -10,20 +10,8 @@ from __future__ import annotations
 from collections import Counter
 
 from mapreduce.system.plain_text import some_of
-from membership.view import BULK_PORT_META, Member, NodeId, View
-
-__all__ = [
-    "CLOSED",
-    "MAX_SENDERS",
-    "SLOW",
-    "UNREACHED",
-    "closed_directions",
-    "describe",
-    "is_left_out",
-    "is_slow",
-    "short_id",
-    "to_leave_out",
-]
+from membership.bounds import NodeId
+from membership.view import BULK_PORT_META, Member, View
 
 CLOSED = "closed"
 UNREACHED = "unreached"

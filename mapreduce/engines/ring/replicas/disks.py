@@ -9,9 +9,8 @@ at most once, even if it fills again.
 from __future__ import annotations
 
 from mapreduce.engines.ring.replicas.placement import FULL, can_hold, failing_disks
-from membership.view import NodeId, View
-
-__all__ = ["IS_FULL", "Disks", "full_disks", "full_warning"]
+from membership.bounds import NodeId
+from membership.view import View
 
 IS_FULL = "has a nearly full disk, so peers with room take its tasks and copies"
 

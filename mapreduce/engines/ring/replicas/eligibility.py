@@ -29,7 +29,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.claims import homes
-from mapreduce.engines.protocol.record import NOBODY, StageKind
+from mapreduce.engines.protocol.outcome import NOBODY, StageKind
 from mapreduce.engines.protocol.stages import Stage, StageGraph
 from mapreduce.engines.ring.replicas.closed_ports import describe, is_slow
 from mapreduce.engines.ring.replicas.environment_rules import unfit_for
@@ -44,19 +44,8 @@ from mapreduce.engines.ring.replicas.placement import (
 from mapreduce.needs import CPU, Amounts, amounts_text, parse_amounts, shortfall
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
 from mapreduce.records.inputs.names import shown
-from membership.view import Member, NodeId, View
-
-__all__ = [
-    "HAS_META",
-    "JOB_RULES",
-    "MAX_HAS_CHARS",
-    "Eligibility",
-    "has_meta",
-    "left_out",
-    "refusal",
-    "resources_of",
-    "view_for_targets",
-]
+from membership.bounds import NodeId
+from membership.view import Member, View
 
 MAX_NAMED = 4
 HAS_META = "has"

@@ -10,17 +10,6 @@ from collections.abc import Iterable
 from mapreduce.packing.specs.spec import JobPlan
 from membership.view import Member
 
-__all__ = [
-    "LACKS_META",
-    "MACHINE_META",
-    "NO_SPACE",
-    "host_of",
-    "lacks_text",
-    "machine_text",
-    "python_of",
-    "unfit_for",
-]
-
 MACHINE_META = "machine"
 LACKS_META = "lacks"
 NO_SPACE = "has no disk space for the job's packages"

@@ -15,9 +15,7 @@ from collections import defaultdict
 from itertools import count
 
 from mapreduce.bitmaps import union
-from membership.view import NodeId
-
-__all__ = ["WHOLE", "Coverage", "Holdings"]
+from membership.bounds import NodeId
 
 
 class Coverage:

@@ -26,19 +26,8 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
-from membership.view import Member, NodeId, View
-
-__all__ = [
-    "FAST_BYTES_PER_S",
-    "LINK",
-    "TOLERANCE",
-    "Link",
-    "are_alike",
-    "is_dispensable",
-    "link_of",
-    "shares_of",
-    "speed_text",
-]
+from membership.bounds import NodeId
+from membership.view import Member, View
 
 LINK = "link"  # the key in a member's meta; a slow member puts the same value under `SLOW`
 FAST_BYTES_PER_S = 70_000_000  # alike to a gigabit, so never weak

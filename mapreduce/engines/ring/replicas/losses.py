@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from math import inf
 
-__all__ = ["Losses"]
-
 Output = tuple[int, int]
 """(stage, task)"""
 

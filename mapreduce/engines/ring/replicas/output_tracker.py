@@ -56,9 +56,8 @@ from mapreduce.engines.ring.replicas.run_targets import run_duties, with_ample_r
 from mapreduce.engines.ring.replicas.spent_runs import spent_bitmap
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
 from mapreduce.system.plain_text import counted
-from membership.view import NodeId, View
-
-__all__ = ["OutputTracker"]
+from membership.bounds import NodeId
+from membership.view import View
 
 
 @dataclass(slots=True)

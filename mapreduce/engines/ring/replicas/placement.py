@@ -35,38 +35,11 @@ from msgspec.structs import replace
 from mapreduce.engines.ring.replicas.broken_disks import FAILING, why_broken
 from mapreduce.engines.ring.replicas.closed_ports import CLOSED, is_slow
 from mapreduce.engines.ring.replicas.link_shares import shares_of
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_loads import assign
 from membership.ring_types import RingPeer, zone_of
-from membership.view import Member, NodeId, View
-
-__all__ = [
-    "DRAINING",
-    "FAILING",
-    "FULL",
-    "KEEPS_RECORDS",
-    "MAKE_ROOM",
-    "MAX_TARGET_LISTS",
-    "NAMED",
-    "TargetList",
-    "TargetLists",
-    "Zone",
-    "avoided_links",
-    "blocks_ring",
-    "can_hold",
-    "can_work",
-    "draw_target_lists",
-    "failing_disks",
-    "holders_ring",
-    "keepers_ring",
-    "lacks_room",
-    "output_targets",
-    "repair_target_lists",
-    "why_no_holder",
-    "with_reserves",
-    "workers_ring",
-    "zones_of",
-]
+from membership.view import Member, View
 
 MAX_TARGET_LISTS = 256
 NAMED = 4

@@ -35,10 +35,8 @@ from mapreduce.engines.protocol.stages import Stage
 from mapreduce.engines.ring.replicas.holdings import WHOLE, Coverage, Holdings
 from mapreduce.engines.ring.replicas.placement import TargetList, TargetLists, Zone
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs
+from membership.bounds import NodeId
 from membership.ring import Ring
-from membership.view import NodeId
-
-__all__ = ["Copies", "StageOutputs"]
 
 ORDER_BYTES = 16 << 20  # of runs, unless one task has more
 ONE_SOURCE_BYTES = 1 << 20  # less is not worth several transfers

@@ -50,9 +50,7 @@ from math import inf
 
 from mapreduce.bitmaps import in_at_least, union
 from mapreduce.engines.ring.replicas.placement import TargetList, TargetLists, Zone
-from membership.view import NodeId
-
-__all__ = ["lacking_runs", "run_duties", "with_ample_room"]
+from membership.bounds import NodeId
 
 ROOM_FACTOR = 3
 

@@ -46,8 +46,6 @@ from mapreduce.bitmaps import bitmap_bytes, bitmap_from, bits_of, in_at_least, n
 from mapreduce.engines.ring.replicas.holdings import WHOLE
 from mapreduce.engines.ring.replicas.restoring import StageOutputs
 
-__all__ = ["spent_bitmap", "spent_partitions"]
-
 
 def spent_bitmap(runs: StageOutputs, parts: StageOutputs, copies: int, in_transit: Iterable[int]) -> bytes:
     """Return a step's spent partitions, for a beat.

@@ -32,8 +32,6 @@ from typing import NamedTuple
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.ring.worker.held import HeldAttempts
 
-__all__ = ["Claiming", "Wanted"]
-
 NOTHING_CLAIMED = (-1, False)
 SMOOTHING = 0.3
 BRIDGE_S = 3.0  # the takeover from a silent leader on a LAN

@@ -21,9 +21,7 @@ from mapreduce.engines.protocol.messages import (
 )
 from mapreduce.engines.ring.worker.outgoing import Outgoing, OutPush
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
-from membership.view import NodeId
-
-__all__ = ["CopyOrders"]
+from membership.bounds import NodeId
 
 MAX_COPY_ORDERS = 1_024
 

@@ -34,8 +34,6 @@ from math import inf
 from mapreduce.engines.ring.worker.worker_job import WorkerJob
 from mapreduce.needs import CPU
 
-__all__ = ["EXTRA_SLOTS", "PATIENCE_S", "SHORT_S", "ExtraSlots"]
-
 EXTRA_SLOTS = 2
 PATIENCE_S = 0.5
 SHORT_S = 10.0

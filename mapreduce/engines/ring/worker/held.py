@@ -22,10 +22,9 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from mapreduce.engines.protocol.effects import DirectCalls, TaskOutput
-from mapreduce.engines.protocol.messages import CallFailure, HeldAttempt, Phase, Piece, RowRange
-from membership.view import NodeId
-
-__all__ = ["WHOLE", "Held", "HeldAttempts", "InputWait", "Partitions", "remainder"]
+from mapreduce.engines.protocol.messages import CallFailure, HeldAttempt, Piece, RowRange
+from mapreduce.engines.protocol.task_pool import Phase
+from membership.bounds import NodeId
 
 Partitions = tuple[int, ...]
 WHOLE: Partitions = ()

@@ -26,9 +26,6 @@ from mapreduce.engines.protocol.lock_protocol import (
 )
 from mapreduce.records.values.columns import short_repr
 
-__all__ = ["ClaimsEffect", "LockClaims"]
-
-
 ClaimsEffect = SayLocks | LockGranted | LockDenied | LockLost | PauseJob | ResumeJob
 
 

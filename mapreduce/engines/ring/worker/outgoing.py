@@ -21,9 +21,7 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import HeldGroup, most_attempts
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.worker.held import WHOLE, Held, Partitions, remainder
-from membership.view import NodeId
-
-__all__ = ["OutPush", "Outgoing"]
+from membership.bounds import NodeId
 
 # An output of this size gains nothing from waiting for others.
 LARGE_BYTES = 256 << 10

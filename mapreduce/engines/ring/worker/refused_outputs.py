@@ -9,9 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from mapreduce.engines.ring.worker.held import HeldAttempts
-from membership.view import NodeId
-
-__all__ = ["RefusedOutputs"]
+from membership.bounds import NodeId
 
 
 class RefusedOutputs:

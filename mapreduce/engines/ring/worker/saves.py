@@ -38,12 +38,11 @@ from hashlib import blake2b
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.effects import TaskOutput
-from mapreduce.engines.protocol.messages import Failed, HeldAttempt, Phase
+from mapreduce.engines.protocol.messages import Failed, HeldAttempt
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.worker.held import Held, HeldAttempts
 from mapreduce.fragments import TapeExtent
-from membership.view import NodeId
-
-__all__ = ["LACKS_ROOM", "NOT_COPIED", "Saves", "save_number"]
+from membership.bounds import NodeId
 
 # It outlasts a reboot, since the saves behind a dropped one are of little use.
 PATIENCE_S = 600.0

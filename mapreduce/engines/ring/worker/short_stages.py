@@ -21,8 +21,6 @@ from __future__ import annotations
 from collections.abc import Hashable
 from math import inf
 
-__all__ = ["ShortStages"]
-
 MAX_STAGES = 64
 # Larger outputs must follow the links' speeds; see `mapreduce.engines.ring.worker.claiming`.
 MAX_OUTPUT_BYTES = 32 << 10

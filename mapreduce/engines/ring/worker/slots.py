@@ -39,8 +39,6 @@ from mapreduce.engines.ring.worker.worker_job import WorkerJob
 from mapreduce.needs import CPU, MEMORY, slots_taken
 from membership.view import Member
 
-__all__ = ["WorkerSlots"]
-
 
 class WorkerSlots:
     """The slots of one worker, which adds and removes the `jobs`.

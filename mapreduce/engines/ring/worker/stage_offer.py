@@ -9,16 +9,15 @@ from __future__ import annotations
 
 from mapreduce.engines.protocol.effects import RunTask, StageSetup
 from mapreduce.engines.protocol.messages import Offer
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.placement import TargetLists, output_targets
 from mapreduce.engines.ring.replicas.run_targets import run_duties
 from mapreduce.engines.ring.worker.held import WHOLE, Held, Partitions
 from mapreduce.packing.specs.spec import InputSplit, JobPlan
-from membership.view import NodeId, View
-
-__all__ = ["StageOffer", "most_spills"]
+from membership.bounds import NodeId
+from membership.view import View
 
 # The header of a transfer lists each run, and must fit one message. It has room for so many further runs of
 # each attempt, or of each partition of each attempt; see `mapreduce.engines.protocol.messages.most_attempts`.

@@ -59,12 +59,12 @@ from mapreduce.engines.protocol.messages import (
     Grant,
     HeldGroup,
     Offer,
-    Phase,
     Revoke,
     Settled,
     ToWorker,
 )
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.worker.held import Held, InputWait
 from mapreduce.engines.ring.worker.short_stages import ShortStages
 from mapreduce.engines.ring.worker.slots import WorkerSlots
@@ -72,9 +72,8 @@ from mapreduce.engines.ring.worker.worker_job import WorkerJob
 from mapreduce.errors import Cause
 from mapreduce.fragments import FailedCall, Restart
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId, View
-
-__all__ = ["Worker"]
+from membership.bounds import NodeId
+from membership.view import View
 
 MAX_KNOWN_JOBS = 4_096
 MAX_ENDED_JOBS = 4_096

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from math import inf
 
-__all__ = ["Backlog"]
-
 LASTING_S = 2.0
 ASK_AGAIN_S = 5.0
 

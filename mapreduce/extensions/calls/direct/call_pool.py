@@ -16,8 +16,6 @@ from mapreduce.tasks.parent.child_pool import ChildPool
 from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.parent.loads import Load
 
-__all__ = ["CallPool", "remove_files_of"]
-
 
 class CallPool(ChildPool):
     """A `ChildPool` for calls. It starts a child whenever none is idle, so its user limits the orders.

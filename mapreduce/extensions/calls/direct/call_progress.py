@@ -21,7 +21,6 @@ from mapreduce.system.plain_text import left_text, plain
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.dispatcher import Submission
 
-__all__ = ["CallCounts", "CallProgress", "Contents", "WatchedSites"]
 
 BAR_AFTER_S = 2.0
 DRAW_EVERY_S = 0.5

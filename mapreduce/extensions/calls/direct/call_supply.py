@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Hashable
 from math import inf
 
-__all__ = ["CallSupply"]
-
 
 class CallSupply:
     """How the calls of one executor arrive.

@@ -19,9 +19,7 @@ from mapreduce.packing.user_code.pickles import opened
 from mapreduce.tasks.common.orders import CallReport
 
 if TYPE_CHECKING:
-    from mapreduce.extensions.calls.programs import Pickled
-
-__all__ = ["BatchReader", "pack_calls"]
+    from mapreduce.extensions.calls.call_writer import Pickled
 
 
 def pack_calls(calls: Iterable[Pickled]) -> bytes:

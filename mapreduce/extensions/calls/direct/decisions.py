@@ -10,20 +10,6 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.sites import Died, Refused, SiteLost
     from mapreduce.extensions.calls.direct.waiting import Call
 
-__all__ = [
-    "Drop",
-    "Effect",
-    "Fail",
-    "Forget",
-    "Overdue",
-    "Policy",
-    "Recall",
-    "Send",
-    "Settle",
-    "Stop",
-    "Warn",
-]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Policy:

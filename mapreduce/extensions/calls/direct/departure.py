@@ -49,8 +49,6 @@ from mapreduce.system.sharing.lazy_share import Progress
 from mapreduce.system.timed_queues import next_within
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["DepartingDispatcher", "Fallback", "OnEnd"]
-
 CALLS_PER_WORKER = 2  # the others can still be cancelled, and take no memory for their large values
 DRAIN_POLL_S = 0.1
 

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, assert_never
 from mapreduce.errors import JobDefinitionError
 from mapreduce.extensions.calls import call_endings
 from mapreduce.extensions.calls.call_mapper import BROKEN, RETURNED, Outcome
+from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.deliveries import Deliveries
 from mapreduce.extensions.calls.direct.backlog import Backlog
 from mapreduce.extensions.calls.direct.decisions import (
@@ -57,7 +58,7 @@ from mapreduce.extensions.calls.direct.sites import (
 )
 from mapreduce.extensions.calls.direct.waiting import Call
 from mapreduce.extensions.calls.objects.registry import Registry
-from mapreduce.extensions.calls.programs import Pickled, Program
+from mapreduce.extensions.calls.programs import Program
 from mapreduce.extensions.calls.short_arguments import ShortArguments, describe_arguments
 from mapreduce.extensions.calls.unread import CallFuture, Receiver
 from mapreduce.interfaces.sessions.session import Session
@@ -70,8 +71,6 @@ from mapreduce.tasks.common.worker_numbers import NUMBER_QUESTION, number_answer
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.call_progress import CallProgress
     from mapreduce.extensions.calls.objects.exchange import ObjectExchange
-
-__all__ = ["Dispatcher", "Submission"]
 
 
 @dataclass(slots=True)

@@ -19,8 +19,6 @@ from mapreduce.engines.protocol.rests import Rests
 from mapreduce.extensions.calls.direct.sites import Refused
 from mapreduce.extensions.calls.direct.waiting import Call
 
-__all__ = ["Fitness"]
-
 REFUSED_FOR_S = 3.0  # a site that can run the program may still be connecting
 FRESH_FOR_S = 3.0
 

@@ -12,8 +12,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol, TypeVar
 
-__all__ = ["with_free_worker"]
-
 
 class Staffed(Protocol):
     """A site: its slots, the batches that it holds, and the most that it has held while one began."""

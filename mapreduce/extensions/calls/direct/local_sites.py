@@ -29,6 +29,7 @@ from math import inf
 from mapreduce.engines.local.code_on_disk import CodeOnDisk
 from mapreduce.engines.local.local_limits import task_resources
 from mapreduce.errors import EnvironmentFailed, JobError, describe_os_error, error_named
+from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.direct.call_pool import CallPool, remove_files_of
 from mapreduce.extensions.calls.direct.codec import BatchReader, pack_calls
 from mapreduce.extensions.calls.direct.sites import (
@@ -46,7 +47,7 @@ from mapreduce.extensions.calls.direct.sites import (
     WorkersEnded,
 )
 from mapreduce.extensions.calls.large_values import LargeValues
-from mapreduce.extensions.calls.programs import Pickled, Program
+from mapreduce.extensions.calls.programs import Program
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.packing.specs.options import SWARM_ONLY, checked, without_effect
 from mapreduce.packing.user_code.code import Code
@@ -67,8 +68,6 @@ from mapreduce.tasks.parent.child_pool import ChildDied
 from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.parent.loads import Load, packed_code
 from mapreduce.tasks.starting.interpreter import discard_early
-
-__all__ = ["LocalSites"]
 
 SITE = 0
 POLL_S = 0.2  # a child's death wakes nobody while a process that it has forked holds its socket

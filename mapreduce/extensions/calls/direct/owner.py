@@ -100,7 +100,6 @@ from mapreduce.extensions.calls.direct.waiting import Call, WaitingCalls
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.call_mapper import Outcome
 
-__all__ = ["MAX_LOSSES", "Owner"]
 
 MAX_LOSSES = 16  # generous, since most losses are not the call's fault
 ALONE_AFTER_LOSSES = MAX_LOSSES // 2

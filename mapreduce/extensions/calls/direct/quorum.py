@@ -15,8 +15,6 @@ from __future__ import annotations
 
 from mapreduce.extensions.calls.direct.sites import SiteLost, SiteReady
 
-__all__ = ["Quorum"]
-
 
 class Quorum:
     """Counts the sites of one executor that answer, and those that should."""

@@ -28,8 +28,6 @@ from mapreduce.extensions.calls.direct.result_files import has_filed_arrays
 from mapreduce.tasks.common.orders import CallOrder, CallReport
 from mapreduce.tasks.temporary.listing import temporary_files
 
-__all__ = ["BatchReporter", "WorkerState", "running_batch"]
-
 TICK_S = 0.05
 REPORT_BYTES = 1 << 20
 

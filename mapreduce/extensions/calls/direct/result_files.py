@@ -22,8 +22,6 @@ from mapreduce.extensions.calls.pickle_pieces import LARGE_BYTES, is_array
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.values.pickled import pickle_of
 
-__all__ = ["ResultFile", "has_filed_arrays", "open_result"]
-
 MIN_FREE_BYTES = 256 << 20  # stay free for arguments and the user's files, which have no other way
 
 

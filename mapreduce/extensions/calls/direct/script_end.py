@@ -18,7 +18,6 @@ from weakref import WeakSet
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.intake import Calls
 
-__all__ = ["calls_of_process", "finish_calls"]
 
 calls_of_process: WeakSet[Calls] = WeakSet()
 

@@ -9,8 +9,6 @@ from math import inf
 from mapreduce.extensions.calls.direct.headcount import with_free_worker
 from mapreduce.extensions.calls.direct.site_speeds import SpeedVerdict
 
-__all__ = ["SiteRoom", "best_site", "unless_passed_over"]
-
 
 @dataclass(slots=True, eq=False)
 class SiteRoom:

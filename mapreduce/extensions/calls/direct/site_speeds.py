@@ -24,8 +24,6 @@ from dataclasses import dataclass
 from math import exp, inf, log, sqrt
 from typing import NamedTuple
 
-__all__ = ["Outlook", "SiteLoad", "SiteSpeeds", "SpeedVerdict"]
-
 MAX_FUNCTIONS = 1024
 SHORTEST_S = 1e-6
 LEVEL_CALLS = 16  # a function's usual time follows so many of its last calls

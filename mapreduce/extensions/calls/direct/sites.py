@@ -14,7 +14,8 @@ from typing import TYPE_CHECKING, Protocol
 
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.call_mapper import Outcome
-    from mapreduce.extensions.calls.programs import Pickled, Program
+    from mapreduce.extensions.calls.call_writer import Pickled
+    from mapreduce.extensions.calls.programs import Program
     from mapreduce.system.difference_rule import Difference
 
 

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-__all__ = ["Standing", "StateChanges"]
-
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Standing:

@@ -14,8 +14,6 @@ from dataclasses import dataclass
 from itertools import chain
 from typing import NamedTuple
 
-__all__ = ["Call", "WaitingCalls"]
-
 MAX_BATCH_BYTES = 4 << 20
 MAX_BATCH_FILES = 16
 MAX_FUNCTIONS = 1024  # beyond this, the oldest is measured anew

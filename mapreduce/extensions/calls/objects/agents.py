@@ -30,8 +30,6 @@ from mapreduce.packing.user_code.code import MAIN
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.state.shared_memory import is_guarding, shared_objects
 
-__all__ = ["Agent", "packed_error"]
-
 TURN_S = 0.1
 MAX_ANSWER_BYTES = 240 << 20  # a peer would close the channel at 256 MiB
 _READS = frozenset(

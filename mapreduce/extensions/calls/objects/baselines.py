@@ -26,7 +26,6 @@ from mapreduce.extensions.calls.objects.object_kinds import Kind
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.objects.registry import Shared
 
-__all__ = ["Baselines"]
 
 MAX_OBJECTS = 16  # each costs a submit one question to its Manager
 MAX_ITEMS = 100_000

@@ -33,8 +33,6 @@ from mapreduce.extensions.calls.objects.object_kinds import Kind
 from mapreduce.extensions.calls.objects.questions import INITIALIZER, OVER, Request, Trace
 from mapreduce.extensions.calls.objects.registry import Registry
 
-__all__ = ["ObjectExchange"]
-
 STOP_TIMEOUT_S = 1.0  # an agent that waits at a barrier never stops
 LONG_WAIT_S = 10.0
 

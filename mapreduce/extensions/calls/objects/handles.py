@@ -35,8 +35,6 @@ from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["handle_reduction", "proxy_reduction"]
-
 _known = WeakValueDictionary[int, Any]()  # by number: in the script the objects, in a worker their handles
 
 

@@ -59,8 +59,6 @@ from xxhash import xxh3_128_digest
 from mapreduce.extensions.calls.direct.sites import Handover
 from mapreduce.extensions.calls.objects.questions import OVER, Request, Trace
 
-__all__ = ["Apply", "Asker", "Dismiss", "Effect", "ObjectLedger", "Refuse", "Reply"]
-
 MAX_RECORD_BYTES = 16 << 20  # of one caller; there is about one for each slot
 ENTRY_BYTES = 300  # what an entry takes besides its answer
 _CHANGE_NOTHING = (".acquire()", "Event.wait()", "Event.is_set()")

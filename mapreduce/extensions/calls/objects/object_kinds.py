@@ -6,8 +6,6 @@ from enum import Enum, auto
 from functools import lru_cache
 from typing import Any
 
-__all__ = ["LOCKS", "PACKAGES", "Kind", "behaviour_of", "kind_of", "name_of"]
-
 PACKAGES = ("multiprocessing", "multiprocess")
 
 

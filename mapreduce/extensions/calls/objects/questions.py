@@ -7,8 +7,6 @@ from typing import NamedTuple
 
 from mapreduce.errors import UsageError
 
-__all__ = ["INITIALIZER", "OVER", "STOP_WAITING", "Answer", "Request", "Trace", "Unusable", "label_of_call"]
-
 INITIALIZER = -1
 STOP_WAITING = "#STOP"  # a method that does nothing; like any other, it ends its thread's earlier wait
 OVER = "shared objects work only while a call or the initializer runs, and only in its own process"

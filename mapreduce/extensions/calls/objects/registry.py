@@ -27,8 +27,6 @@ from weakref import WeakValueDictionary
 from mapreduce.extensions.calls.objects.baselines import Baselines
 from mapreduce.extensions.calls.objects.object_kinds import PACKAGES, Kind, behaviour_of, kind_of, name_of
 
-__all__ = ["NotShareable", "Registry", "Shared"]
-
 MAX_SEARCHED = 256  # objects within a module's global
 _NEVER_SHARED = (None, Kind.MEMORY, Kind.PIPE, Kind.PROGRESS_LOCK)
 

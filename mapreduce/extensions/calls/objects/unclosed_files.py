@@ -17,8 +17,6 @@ from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.noticing import hooks
 
-__all__ = ["note_acquired", "note_released"]
-
 MAX_HELD_LOCKS = 1_000  # another process may release them
 _DESCRIPTORS = "/proc/self/fd"
 

@@ -16,8 +16,6 @@ from mapreduce.interfaces.sessions.session import Session, current_session
 from mapreduce.system.collector import many_lasting_objects
 from mapreduce.tasks.starting.interpreter import early_child
 
-__all__ = ["action"]
-
 _ACTIONS = "mapreduce.interfaces.datasets.running.actions"
 
 

@@ -28,8 +28,6 @@ from mapreduce.interfaces.sessions.session import current_session
 from mapreduce.records.columns import require_arrow
 from mapreduce.system.collector import many_rows
 
-__all__ = ["ActionMethods"]
-
 T_co = TypeVar("T_co", covariant=True)
 T = TypeVar("T")
 

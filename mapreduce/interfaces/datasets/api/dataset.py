@@ -51,7 +51,6 @@ if TYPE_CHECKING:
     FilePath = str | os.PathLike[str]
     Paths = FilePath | Iterable[FilePath]
 
-__all__ = ["Dataset", "items", "read", "write"]
 
 T_co = TypeVar("T_co", covariant=True)
 T_contra = TypeVar("T_contra", contravariant=True)

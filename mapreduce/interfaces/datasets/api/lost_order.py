@@ -22,8 +22,6 @@ from mapreduce.interfaces.datasets.columns.known import columns_of
 from mapreduce.interfaces.datasets.functions import caller
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Mapped, Node, Sorting, United, in_order
 
-__all__ = ["distinct_twin", "group_by_key_twin", "group_by_twin", "in_sorted_order", "shuffled"]
-
 
 def shuffled(node: Node, source: Node, verb: str, twin: Callable[[], Node | None] | None = None) -> Node:
     """Tell the node of a verb that it has undone any sort of its source, and return it."""

@@ -10,8 +10,6 @@ from typing import Any, TypeVar, cast
 
 from mapreduce.system.spelling import closest
 
-__all__ = ["check_keywords", "with_hints", "with_hints_in_methods"]
-
 F = TypeVar("F", bound=Callable[..., Any])
 C = TypeVar("C", bound=type)
 

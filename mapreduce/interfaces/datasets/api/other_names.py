@@ -10,8 +10,6 @@ from collections.abc import Iterable, Mapping
 
 from mapreduce.system.spelling import closest
 
-__all__ = ["no_attribute", "no_function"]
-
 _ALL_IN_ORDER = "map(lambda row: (None, row)).group(lambda _, rows: "
 _AS_KEYS = "map(lambda row: ((row,), None))"  # in a tuple, None matches too
 _NAMES_OF_ADVICE = {

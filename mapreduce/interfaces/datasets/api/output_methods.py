@@ -20,8 +20,6 @@ from mapreduce.interfaces.datasets.logical.nodes import Node
 if TYPE_CHECKING:
     FilePath = str | os.PathLike[str]
 
-__all__ = ["OutputMethods"]
-
 
 @with_hints_in_methods(())
 class OutputMethods:

@@ -23,7 +23,6 @@ from mapreduce.records.values.keys import unambiguous
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.api.dataset import Dataset
 
-__all__ = ["TotalMethods"]
 
 T_co = TypeVar("T_co", covariant=True)
 

@@ -30,8 +30,6 @@ from mapreduce.interfaces.datasets.verb_functions import ONLY_COLUMN
 from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import Names
 
-__all__ = ["aggregated", "joined", "sorted_by", "top", "with_folder_columns", "with_keys"]
-
 
 def with_folder_columns(node: Node, source: Node, names: Names) -> Node:
     """Note the columns that a verb names, and have the files behind its source give those of folders."""

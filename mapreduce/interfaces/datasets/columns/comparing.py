@@ -24,8 +24,6 @@ from mapreduce.records.readers.rows import Row as CsvRow
 from mapreduce.records.readers.text_order import AsText, ByValue, Numbers, Order, Refused, Unseen
 from mapreduce.records.values.columns import short_repr
 
-__all__ = ["Checked", "Comparison", "SortKey", "WithKeys", "WithoutKeys", "key_column"]
-
 _KEY_PREFIX = "#key of "
 _AS_ONES = bytes.maketrans(b"0123456789", b"1" * 10)
 

@@ -14,8 +14,6 @@ from mapreduce.interfaces.datasets.logical.nodes import Kept, Mapped, Node
 from mapreduce.interfaces.datasets.named_columns import optional_fields
 from mapreduce.records.columns.plain_rows import Names
 
-__all__ = ["expected_columns"]
-
 
 def expected_columns(nodes: Sequence[Node]) -> dict[Node, Names]:
     """Return the columns to watch for in the rows of each function. The nodes are given parents first."""

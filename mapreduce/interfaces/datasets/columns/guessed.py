@@ -24,8 +24,6 @@ if TYPE_CHECKING:
 
     from mapreduce.records.columns.table import Table
 
-__all__ = ["Guess", "Untyped", "giving_way", "guessed_in", "note_stored_guesses", "with_guesses"]
-
 
 class Guess(str):
     """The name of a guessed type. Verbs pass it on with their known columns."""

@@ -17,8 +17,6 @@ from mapreduce.context import task
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.readers.folders import folder_values
 
-__all__ = ["FolderColumns"]
-
 
 @dataclass(frozen=True, slots=True, eq=False)
 class FolderColumns:

@@ -21,7 +21,6 @@ from mapreduce.records.readers.rows import columns_like
 if TYPE_CHECKING:
     from mapreduce.records.readers.field_samples import FieldSample
 
-__all__ = ["Columns", "Sampled", "columns_of", "columns_of_rows", "derived", "origins_of"]
 
 UNKNOWN = "?"
 ANY_NUMBER = "number"

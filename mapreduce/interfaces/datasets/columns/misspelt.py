@@ -16,8 +16,6 @@ from mapreduce.interfaces.datasets.logical.nodes import Aggregate, Joined, Kept,
 from mapreduce.records.columns.plain_rows import Names, missing_column
 from mapreduce.records.readers.rows import columns_like
 
-__all__ = ["check_joined_columns"]
-
 
 def check_joined_columns(nodes: Sequence[Node]) -> None:
     """Raise `JobDefinitionError` if a join, or a verb before it, names a column that no row can have.

@@ -64,16 +64,6 @@ if TYPE_CHECKING:
     # The name and schema of each sampled file; None if it cannot be read.
     Footers = Sequence[tuple[str, pa.Schema | None]]
 
-__all__ = [
-    "begins_with_several_columns",
-    "columns_of_parquet",
-    "guesses_on_peers",
-    "layouts_on_peers",
-    "needless_files",
-    "reading_footers_once",
-    "schemas_in",
-    "with_optional_columns",
-]
 
 # Fewer needless requests are not worth a warning.
 MANY_FILES = 100

@@ -11,8 +11,6 @@ from typing import Any
 from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns, columns_of_rows
 from mapreduce.records import readers
 
-__all__ = ["columns_of_items", "columns_of_reader"]
-
 SAMPLED_ITEMS = 1_000
 
 

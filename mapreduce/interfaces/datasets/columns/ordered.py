@@ -17,8 +17,6 @@ from mapreduce.interfaces.datasets.verb_functions import ONLY_COLUMN
 from mapreduce.records.columns.categories import refusal
 from mapreduce.records.columns.plain_rows import Names
 
-__all__ = ["comparable", "extremes_in"]
-
 
 @dataclass(frozen=True, slots=True)
 class _NoCategory:

@@ -34,8 +34,6 @@ from mapreduce.records.readers.text_order import (
     two_spellings,
 )
 
-__all__ = ["check_keys", "check_summed", "comparisons", "renamed_comparison"]
-
 _ALL_KINDS = ("date", "zoned date", "time", "zoned time")
 _orders: WeakKeyDictionary[FieldSample, Order | None] = WeakKeyDictionary()
 

@@ -18,8 +18,6 @@ from mapreduce.interfaces.datasets.columns.known import ANY_NUMBER, UNKNOWN, Col
 from mapreduce.records.columns.plain_rows import row_of
 from mapreduce.system.plain_text import counted, plain
 
-__all__ = ["columns_html", "columns_text", "rows_text"]
-
 LISTED_COLUMNS = 40
 CELL_WIDTH = 40
 LAST_CELL_WIDTH = 100

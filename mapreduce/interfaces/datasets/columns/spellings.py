@@ -13,8 +13,6 @@ from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.columns.known import Columns
 from mapreduce.records.readers.rows import columns_like
 
-__all__ = ["check_spellings"]
-
 
 def check_spellings(sample: Columns | None, names: Iterable[str], declared: Collection[str] = ()) -> None:
     """Raise `InputError` if some objects have one of these fields only in a spelling that is not declared."""

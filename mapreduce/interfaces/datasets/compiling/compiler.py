@@ -64,8 +64,6 @@ from mapreduce.records.columns import has_arrow
 from mapreduce.records.inputs.local_files import absolute
 from mapreduce.system.plain_text import some_of
 
-__all__ = ["Compiler"]
-
 
 class Compiler(LastSteps):
     """Builds one job. Compile its ends with `flows`, close each of them, and take the `job`.

@@ -12,8 +12,6 @@ from mapreduce.concurrency import dataset_stages
 from mapreduce.interfaces.datasets.verb_functions import counted, first_pair
 from mapreduce.planned import PlannedStep
 
-__all__ = ["with_exact_rows"]
-
 
 def with_exact_rows(steps: Mapping[str, PlannedStep], feeds_job: bool) -> dict[str, PlannedStep]:
     """Return the steps of a dataset. With `feeds_job`, another job gets the rows of the last."""

@@ -24,8 +24,6 @@ from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.readers.rows import plain_name
 
-__all__ = ["first_reader"]
-
 
 def first_reader(step: PlannedStep, read: Read, stages: Sequence[Stage], used: Names | None) -> Any:
     """Return the reader for a step that applies these stages to the rows of `read`.

@@ -26,8 +26,6 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.planned import Keep, PlannedStep
 
-__all__ = ["FlowClosing"]
-
 # Each function of a chain is a level of recursion in the task.
 MAX_FUSED = 200
 

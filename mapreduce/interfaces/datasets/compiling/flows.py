@@ -24,16 +24,6 @@ from mapreduce.interfaces.datasets.verb_functions import with_path
 from mapreduce.records import readers
 from mapreduce.records.columns import has_arrow
 
-__all__ = [
-    "Flow",
-    "RightTable",
-    "chain_of_flow",
-    "csv_readers",
-    "has_columns",
-    "is_plain_file",
-    "only_adds_paths",
-]
-
 
 @dataclass(frozen=True, slots=True)
 class RightTable:

@@ -26,8 +26,6 @@ from mapreduce.job_checks import check_step
 from mapreduce.planned import PlannedStep
 from mapreduce.records.outputs.styles import PARQUET, Style, style_of
 
-__all__ = ["LastSteps"]
-
 # These formats write a row of a table as key and value, but a dict as one value.
 _PAIR_FORMATS = ("text", "msgpack")
 _FOLDER_FORMS: Mapping[str, Gives] = {"parquet": "tables", "objects": "keyed json"}

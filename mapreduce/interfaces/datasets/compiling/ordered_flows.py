@@ -18,8 +18,6 @@ from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Grouped, Node
 from mapreduce.own_inputs import Items
 
-__all__ = ["WITHOUT_PATHS", "WITH_PATHS", "as_one_task_of_items", "needs_all_rows", "reduces_all_keys"]
-
 
 def needs_all_rows(node: Node) -> bool:
     """Whether a node's function of rows has state."""

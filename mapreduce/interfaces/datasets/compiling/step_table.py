@@ -31,8 +31,6 @@ from mapreduce.own_inputs import OwnInputs, Window
 from mapreduce.plan import SPREAD_TASKS
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["StepTable"]
-
 
 class StepTable:
     """The part of `Compiler` that collects the steps of the job, and gives them names, inputs and tasks.

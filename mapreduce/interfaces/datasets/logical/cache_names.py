@@ -12,8 +12,6 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.functions import Call
 
-__all__ = ["check_cache_names"]
-
 
 def check_cache_names(stages: Sequence[Stage]) -> None:
     """Raise `JobDefinitionError` if two of these stages have one cache, but different functions."""

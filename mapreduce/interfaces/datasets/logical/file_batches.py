@@ -13,8 +13,6 @@ from collections.abc import Sequence
 from mapreduce.interfaces.datasets.logical.nodes import Joined, Kept, Mapped, Node, Read, in_order
 from mapreduce.records import readers
 
-__all__ = ["FileBatches"]
-
 
 class FileBatches:
     """The batches among the nodes of one job, which are given parents first."""

@@ -19,8 +19,6 @@ from mapreduce.records.columns.plain_rows import Names
 from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.outputs.repeats import may_read
 
-__all__ = ["check_folder_columns_are_read"]
-
 
 def check_folder_columns_are_read(session: Session, end: Node, output: str, partition_by: Names = ()) -> None:
     """Raise `OutputError` if replacing `output` with these rows would lose a column of its folders."""

@@ -20,8 +20,6 @@ from mapreduce.interfaces.datasets.sources.source_nodes import items_node
 from mapreduce.records import readers
 from mapreduce.records.columns.plain_rows import table_row
 
-__all__ = ["may_rename", "outline_of"]
-
 
 def may_rename(join: Node) -> bool:
     """Whether a node is a broadcast join whose left rows may disagree on the names of its columns."""

@@ -20,41 +20,13 @@ from weakref import ref
 from mapreduce.planned import Keep, PlannedJob, PlannedStep
 
 if TYPE_CHECKING:
+    from mapreduce.engines.kept.changed_rows import RowChange
     from mapreduce.interfaces.datasets.chain_stages import Stage
     from mapreduce.interfaces.datasets.columns.known import Columns
     from mapreduce.interfaces.datasets.functions import Call, Definition
-    from mapreduce.interfaces.datasets.logical.row_changes import RowChange
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.own_inputs import OwnInputs
     from mapreduce.records.columns.plain_rows import Names
-
-__all__ = [
-    "Aggregate",
-    "ByColumns",
-    "Deferred",
-    "Distinct",
-    "Either",
-    "Form",
-    "Grouped",
-    "Joined",
-    "KeepLine",
-    "Kept",
-    "Lease",
-    "Mapped",
-    "Node",
-    "Read",
-    "Select",
-    "Sort",
-    "Sorting",
-    "Summary",
-    "United",
-    "cached_stages",
-    "check_caches",
-    "in_order",
-    "kept",
-    "table_calls",
-    "used_columns",
-]
 
 
 class Form(Enum):

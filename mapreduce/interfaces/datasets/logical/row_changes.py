@@ -28,8 +28,6 @@ from mapreduce.interfaces.datasets.logical.nodes import Mapped, Node, Read, in_o
 from mapreduce.records.inputs.names import is_url, shown, without_secrets
 from mapreduce.records.inputs.split_planning import expand
 
-__all__ = ["RowChange", "remember_inputs"]
-
 MAX_REMEMBERED = 64
 CLOCK_TICK_S = 0.02  # the times of files lag so much
 

@@ -20,7 +20,6 @@ from mapreduce.records.inputs.split_planning import InputSource
 if TYPE_CHECKING:
     from mapreduce.steps.operations import Join
 
-__all__ = ["Facts", "Measure", "Weigh"]
 
 Measure = Callable[[Mapping[str, PlannedStep]], int]
 """Returns how many bytes these steps would store for a join. It may run a job."""

@@ -36,8 +36,6 @@ from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.plan import SPREAD_TASKS, default_partitions, lineage
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply"]
-
 
 def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose aggregates may read fewer bytes."""

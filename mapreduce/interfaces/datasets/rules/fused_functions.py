@@ -39,8 +39,6 @@ from mapreduce.interfaces.datasets.verb_functions import each_value, first_pair
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply"]
-
 
 def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose shuffles run the plain functions behind them."""

@@ -56,8 +56,6 @@ from mapreduce.plan import default_partitions
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_url
 
-__all__ = ["apply", "can_be_side", "with_later_sides"]
-
 Sides = Mapping[str, PlannedStep]
 # Storing smaller files costs less than another job.
 MIN_MEASURED_BYTES = 1 << 20

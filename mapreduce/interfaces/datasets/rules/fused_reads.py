@@ -46,8 +46,6 @@ from mapreduce.records import readers
 from mapreduce.records.inputs.names import is_on_peers
 from mapreduce.records.inputs.remarks import hidden_in
 
-__all__ = ["apply", "bare_reads", "with_own_read"]
-
 # More than a part needs for one row besides its name and content, even if the row has a block of its own.
 ROW_OVERHEAD_BYTES = 128
 # One byte of a file becomes at most so many in UTF-8, as with errors="backslashreplace".

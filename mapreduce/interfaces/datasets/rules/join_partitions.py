@@ -60,8 +60,6 @@ from mapreduce.plan import SPREAD_TASKS, default_partitions
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 
-__all__ = ["ROW_GROWTH", "apply", "can_merge", "file_bytes", "may_outgrow_files"]
-
 # The rows of a compressed file are taken to be this many times its size.
 GROWTH = 4
 # Stored rows have the names of their columns too. With fewer partitions, a slow function would lose tasks.

@@ -32,8 +32,6 @@ from mapreduce.packing.specs.whole_tasks import inherited
 from mapreduce.plan import SPREAD_TASKS
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply"]
-
 PIECES_FOR_LOOPS = 4
 
 

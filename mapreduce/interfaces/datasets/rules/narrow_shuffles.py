@@ -25,8 +25,6 @@ from mapreduce.interfaces.datasets.logical.nodes import Aggregate, ByColumns, Ke
 from mapreduce.interfaces.datasets.rules.facts import Facts
 from mapreduce.records.columns.plain_rows import Names
 
-__all__ = ["apply"]
-
 
 def apply(nodes: Sequence[Node], ends: Sequence[Node], facts: Facts) -> dict[Node, Node]:
     """Return the shuffles with their `sent` columns."""

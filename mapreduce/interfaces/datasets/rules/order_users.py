@@ -32,8 +32,6 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 from mapreduce.interfaces.datasets.verb_functions import Sampled
 from mapreduce.packing.user_code.state.row_state import may_carry_state
 
-__all__ = ["first_order_user"]
-
 
 class _Change(IntEnum):
     """What other partitions of the joins and aggregates would change in a node."""

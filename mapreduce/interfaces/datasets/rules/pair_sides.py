@@ -23,8 +23,6 @@ from mapreduce.interfaces.datasets.rules.step_graph import joins_of, stages_of, 
 from mapreduce.interfaces.datasets.verb_functions import JoinSide
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply"]
-
 
 def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job without the steps that only prepare stored pairs for a join."""

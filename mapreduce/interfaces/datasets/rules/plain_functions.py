@@ -34,8 +34,6 @@ from mapreduce.packing.user_code.state.reach import Reach, reach
 from mapreduce.planned import PlannedStep
 from mapreduce.tasks.ranges.safe_libraries import DYNAMIC_NAMES, FILE_NAMES, IMPURE_NAMES, REFUSED_NAMES
 
-__all__ = ["Work", "divides_behind", "row_work_of", "small_work", "work_of"]
-
 # A task must digest a larger constant before it divides, and may run out of time.
 MAX_ITEMS = 1_000
 MAX_FLAT_ITEMS = 200_000  # of a table that holds only numbers, which is digested far faster

@@ -21,15 +21,6 @@ from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.job import batch_kind
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = [
-    "is_count",
-    "is_reduce_by_key",
-    "is_top",
-    "with_free_order",
-    "with_hidden_order",
-    "with_inner_order",
-]
-
 
 def with_free_order(job: PlannedJob, facts: Facts) -> set[str]:
     """Return the steps behind which nothing picks, numbers or batches rows by their position.

@@ -34,8 +34,6 @@ from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.reports.report.idle_slots import few_slots_warning
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["apply"]
-
 # One task gathers the rows to deal them. A larger input has tasks that are long enough.
 MAX_DEALT_BYTES = 256 << 20
 # A share that finds no task is lost, so undealt tasks must be many more.

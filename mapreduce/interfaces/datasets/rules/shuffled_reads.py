@@ -32,8 +32,6 @@ from mapreduce.plan import default_partitions
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records import readers
 
-__all__ = ["apply"]
-
 
 def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job whose steps before a shuffle read large files themselves."""

@@ -23,8 +23,6 @@ from mapreduce.interfaces.datasets.slicing.rewriting import has_fixed_tasks, sli
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_url
 
-__all__ = ["key_ranges", "slices"]
-
 
 def key_ranges(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Let several peers reduce a shuffle's only partition."""

@@ -51,7 +51,6 @@ from mapreduce.records import readers
 if TYPE_CHECKING:
     from mapreduce.steps.operations import Join
 
-__all__ = ["NAME", "apply"]
 
 NAME = "small-sides"
 # The rows of larger files would hardly fit, so no job is spent on them.

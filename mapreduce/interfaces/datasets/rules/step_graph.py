@@ -12,8 +12,6 @@ from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.chains import RecordChain
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["is_aggregate", "joins_of", "readers_of", "stages_of", "with_steps"]
-
 
 def joins_of(job: PlannedJob) -> list[str]:
     """Return the names of the shuffled joins."""

@@ -34,8 +34,6 @@ from mapreduce.interfaces.datasets.rules.step_graph import (
 )
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply", "first_columns_read"]
-
 # No table has this column, so a join that is asked for it keeps the names of all others.
 _ALL_NAMES = "#ringreduce.names"
 

@@ -34,8 +34,6 @@ from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.plan import SPREAD_TASKS
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["apply"]
-
 
 def apply(job: PlannedJob, facts: Facts) -> PlannedJob:
     """Return a job in which quick functions between two shuffles get whole partitions."""

@@ -60,8 +60,6 @@ from mapreduce.plan import lineage
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns.checks import runs_on_arrow
 
-__all__ = ["FIXED_WIDTH", "apply", "for_slots", "side_for_slots"]
-
 # It fills the slots of three large machines, and whole waves on 2, 3, 4, 6, 8, 12, 16 and 24 slots.
 FIXED_WIDTH = 48
 

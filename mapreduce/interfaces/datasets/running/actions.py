@@ -54,20 +54,6 @@ from mapreduce.records.values.pickled import pickling
 from mapreduce.reports.report.result import Result
 from mapreduce.system.whole_files import discard
 
-__all__ = [
-    "check_gives_rows",
-    "counters",
-    "data_frame",
-    "flowing_rows",
-    "for_each_part",
-    "for_side_effects",
-    "has_unrepeatable",
-    "is_maps_of_files",
-    "rows",
-    "table",
-    "take",
-]
-
 # `take` reads items in tasks of at most so many.
 TAKEN_ITEMS = 4096
 # It reads so many further splits if no row of its first has worked.

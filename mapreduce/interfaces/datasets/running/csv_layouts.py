@@ -49,8 +49,6 @@ from mapreduce.records.outputs.styles import (
 from mapreduce.records.readers.parquet import Parquet
 from mapreduce.records.values.json_text import text_of
 
-__all__ = ["CsvLines", "Layout", "agree_on_columns", "takes_drafts", "with_one_layout"]
-
 
 def agree_on_columns(ends: Sequence[Node], style: Dialect) -> bool:
     """Whether each task learns all columns, and the engine's own CSV format can write them."""

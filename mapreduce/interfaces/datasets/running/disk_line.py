@@ -16,8 +16,6 @@ from mapreduce.records.inputs.names import is_on_peers, is_remote, is_ring
 from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.system.plain_text import counted, size_text
 
-__all__ = ["disk_line"]
-
 ASSUMPTION = "if each step writes as much as it reads"
 
 

@@ -42,7 +42,6 @@ from mapreduce.system.sharing.lazy_share import planning_with
 if TYPE_CHECKING:
     from mapreduce.steps.operations import Join
 
-__all__ = ["explain"]
 
 SHOWN_PATHS = 3
 # In memory, rows take many times their size. From here on a partition may not fit into a usual task.

@@ -44,8 +44,6 @@ from mapreduce.records.columns.categories import check_kept
 from mapreduce.records.columns.none_results import check_results
 from mapreduce.system.work_directory import WorkDirectory
 
-__all__ = ["FETCHED", "STORED", "Groundwork", "stored_rows"]
-
 FETCHED: Action[Flow] = Action(lambda compiler, flows: compiler.fetched(flows[0]), takes_any_order=True)
 """The client reads the rows as Python values."""
 STORED: Action[Flow] = Action(lambda compiler, flows: compiler.closed(flows[0]))

@@ -15,15 +15,6 @@ from mapreduce.interfaces.datasets.running.rechecking import is_kept
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.records import readers
 
-__all__ = [
-    "find_layouts",
-    "needing_jobs",
-    "nodes_of_job",
-    "parquet_reads",
-    "reads_right_itself",
-    "reads_stdin",
-]
-
 # Sending and decoding so much of a file, needed or not, costs a worker less than waiting for a job.
 SIDE_FILE_BYTES = 1 << 20
 

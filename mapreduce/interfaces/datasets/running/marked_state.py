@@ -37,21 +37,6 @@ from mapreduce.planned import PlannedStep
 from mapreduce.tasks.state.state_reports import IF_HARMLESS, StateFound, sharing_error, state_in_counters
 from mapreduce.tasks.state.watched_functions import label_of
 
-__all__ = [
-    "STORED_FOR_STATE",
-    "Sharing",
-    "has_marked",
-    "has_suspects",
-    "have_effects",
-    "mark_found",
-    "mark_suspected_threads",
-    "needs_one_job",
-    "shared_between_jobs",
-    "sharing",
-    "stored_around_suspects",
-    "unmarked_neighbours",
-]
-
 STORED_FOR_STATE = f"These rows are stored since a function beside them may have state. {IF_HARMLESS}"
 _SHUFFLES = (Either, Grouped, Joined, Summary)
 
@@ -134,7 +119,8 @@ def shared_between_jobs(pairs: Sequence[Sharing], counters: Collection[str]) -> 
 
 def have_effects(nodes: Iterable[Node]) -> bool:
     """Whether the code of some function without a cache shows a side effect."""
-    from mapreduce.packing.user_code.state.side_effects import Effects, effects_of
+    from mapreduce.packing.user_code.state.known_effects import Effects
+    from mapreduce.packing.user_code.state.side_effects import effects_of
 
     functions = (one.function for node in nodes if not _is_cached(node) for one in node.definitions)
     return effects_of(functions) is Effects.SOME

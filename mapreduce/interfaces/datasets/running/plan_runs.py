@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.small_tables import SmallTable
     from mapreduce.steps.operations import Join
 
-__all__ = ["measured_bytes", "run_plan", "weighed_table"]
-
 
 def run_plan(session: Session, planned: Plan[Any], **further: Any) -> Result:
     """Like `Session.run`, with further options. An `on_part` among them may get a part for each slice."""

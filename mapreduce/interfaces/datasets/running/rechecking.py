@@ -35,14 +35,13 @@ from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.local_files import NoFiles
 from mapreduce.records.inputs.names import is_remote
 from mapreduce.records.inputs.split_planning import expand
-from mapreduce.records.outputs.listed_files import is_value_folder
+from mapreduce.records.inputs.value_folders import is_value_folder
 from mapreduce.records.outputs.repeats import may_read
 
 if TYPE_CHECKING:
     from mapreduce.engines.kept.steps import KeptSteps
     from mapreduce.system.changes.file_versions import FileVersion
 
-__all__ = ["calling_line", "freeze_overwritten_keeps", "is_kept"]
 
 _CODE_ATTRIBUTES = ("stage", "step", "settings", "reader")  # where nodes hold the user's functions
 

@@ -56,8 +56,6 @@ from mapreduce.reports.report.result import Result
 from mapreduce.tasks.drawing.turns import returnable_turns
 from mapreduce.tasks.state.state_reports import found_in
 
-__all__ = ["OWN_COUNTERS", "Reruns", "uneven_left_rows"]
-
 T = TypeVar("T")
 # The counters that broadcast joins keep for us begin so.
 OWN_COUNTERS = "ringreduce: "

@@ -14,8 +14,6 @@ from weakref import WeakSet
 from mapreduce.interfaces.datasets.logical.nodes import Kept, Mapped, Node, in_order
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["note_complete", "warn_of_repeats"]
-
 _computed_keeps: WeakSet[Node] = WeakSet()
 
 

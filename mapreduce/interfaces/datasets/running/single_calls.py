@@ -37,8 +37,6 @@ from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.plan import execution_order
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["called_before", "is_unrepeatable", "may_change_rows", "to_store"]
-
 
 def is_unrepeatable(node: Node, *, is_declared: bool) -> bool:
     """Whether a node has such a function. With `is_declared`, the session has declared all functions."""

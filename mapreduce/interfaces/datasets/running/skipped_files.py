@@ -31,8 +31,6 @@ from mapreduce.plan import DEFAULT_SPLIT_BYTES
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.records.readers.folders import agreed_types
 
-__all__ = ["look_on_peers", "with_skipped_files"]
-
 _needless_on_ring: WeakKeyDictionary[Read, frozenset[str]] = WeakKeyDictionary()
 
 

@@ -16,8 +16,6 @@ from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.plan import default_partitions
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["stored_lines"]
-
 
 def stored_lines(job: PlannedJob, facts: Facts) -> dict[str, list[str]]:
     """Return the lines of each join."""

@@ -32,8 +32,6 @@ from mapreduce.records.outputs import changed_folders
 from mapreduce.records.outputs.changed_folders import States
 from mapreduce.records.outputs.repeats import may_read, name_within
 
-__all__ = ["Reading", "after_write", "outdated_folders", "readings_for", "remember"]
-
 
 @dataclass(eq=False, slots=True)
 class Reading:

@@ -23,8 +23,6 @@ from mapreduce.planned import TAKEN_COUNTER, PlannedJob, PlannedStep
 from mapreduce.reports.report.result import Result
 from mapreduce.tasks.drawing.turns import returnable_turns
 
-__all__ = ["tried_rows"]
-
 SEARCHED_RECORDS = 100_000  # a filter may drop many before the next one reaches a cache
 RowsOf = Callable[[Result], Iterator[Any]]
 HasState = Callable[[Collection[str]], bool]

@@ -67,8 +67,6 @@ from mapreduce.records.outputs.styles import (
     style_of,
 )
 
-__all__ = ["write", "write_as", "write_files"]
-
 _FORMAT_OF_ENDING = {".parquet": "parquet", ".csv": CSV_HEADER}
 
 

@@ -18,16 +18,6 @@ from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_shared_url
 from mapreduce.records.outputs.styles import style_of
 
-__all__ = [
-    "chain_of",
-    "files_can_be_appended",
-    "maps_single_rows",
-    "output_hides_borders",
-    "parts_are_unseen",
-    "sliceable_stages",
-    "takes_whole_task",
-]
-
 _FORMATS_OF_SINGLE_ROWS = ("lines", "text", "msgpack")
 
 

@@ -32,8 +32,6 @@ from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.own_inputs import OwnInputs
 from mapreduce.planned import PlannedJob, PlannedStep
 
-__all__ = ["first_inputs", "may_be_cut", "with_small_splits", "with_whole_files"]
-
 
 def may_be_cut(step: PlannedStep, own: OwnInputs, divisible: bool | None) -> bool:
     """Whether the mapper of a first step may get less than a split. `divisible` is the session's."""

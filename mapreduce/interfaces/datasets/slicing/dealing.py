@@ -45,8 +45,6 @@ from mapreduce.records.values.pickled import pickle_of
 from mapreduce.tasks.attempts.slice_records import unpacked
 from mapreduce.tasks.attempts.unstorable_results import check_output, pickle_and_copy
 
-__all__ = ["can_deal", "dealt"]
-
 Dealt = tuple[tuple[int, ...], tuple[bytes, str, str | None, bytes]]
 """A key that ends with a row's origin; `DEALT`, the row's place, its file if known, and its pickle."""
 Mark = tuple[tuple[int, ...], None]

@@ -62,8 +62,6 @@ from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.slices import KeyRanges
 
-__all__ = ["with_key_ranges"]
-
 # With fewer peers or map tasks, the busiest link would carry as much as without ranges.
 MIN_SHARERS = 3
 # Each map task gets a second one, which a small job pays for. Beyond this, `partitions=` serves instead: its

@@ -13,8 +13,6 @@ from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.packing.specs.step_inputs import has_users_reader
 from mapreduce.planned import PlannedJob
 
-__all__ = ["has_quick_readers", "has_quick_tasks"]
-
 
 def has_quick_tasks(job: PlannedJob, name: str) -> bool:
     """Whether a first step's functions are quick, and those of the steps that get a task for each of its."""

@@ -28,8 +28,6 @@ from mapreduce.planned import PlannedStep
 from mapreduce.slices import Layout, Slice
 from mapreduce.tasks.attempts.slice_records import unpacked
 
-__all__ = ["can_reassemble", "with_reassembly"]
-
 # Before a combiner or `reduce`, reassembly moves rows that would never have left their task.
 UNCOMBINED_BYTES_PER_SLOT = 256 << 10
 

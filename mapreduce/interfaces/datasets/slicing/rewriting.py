@@ -50,8 +50,6 @@ from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.readers import Text
 from mapreduce.slices import Layout, Slice
 
-__all__ = ["has_fixed_tasks", "sliced"]
-
 # With fewer, slices could save little, except of one large file. Without them no step is then marked
 # `is_sliceable`, so division checks it.
 MIN_SLOTS = 3

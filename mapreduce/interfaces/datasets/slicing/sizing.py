@@ -33,8 +33,6 @@ from mapreduce.records.inputs.streams import uncompressed_bytes
 from mapreduce.records.readers.border_digests import version_at
 from mapreduce.slices import Slice, Unit
 
-__all__ = ["Demand", "can_be_sliced", "slices_of_batches", "slices_of_files", "slices_of_items"]
-
 TASKS_PER_SLOT = 8
 MAX_EVEN_SLICES = 3000
 # Slots end up to one task apart, and tasks start roughly in order. So this share of the slices, the last

@@ -25,8 +25,6 @@ from mapreduce.records.readers import Csv, Text
 from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.readers.dates import DATE_GAPS
 
-__all__ = ["EMPTY_ROW", "LINE_END", "findings_in", "gap_in"]
-
 EMPTY_ROW = "empty row"
 LINE_END = "line end of Windows"
 

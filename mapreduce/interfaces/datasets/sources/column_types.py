@@ -13,8 +13,6 @@ from mapreduce.records.readers import Csv
 from mapreduce.records.readers.inference import ColumnSample
 from mapreduce.records.readers.separators import Reading, readings_with_separators
 
-__all__ = ["ColumnReadings", "column_readings"]
-
 
 @dataclass(frozen=True, slots=True)
 class ColumnReadings:

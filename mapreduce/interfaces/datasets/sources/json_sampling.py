@@ -57,8 +57,6 @@ from mapreduce.records.readers import Json, JsonLines
 from mapreduce.records.readers.documents import has_bad_first_line
 from mapreduce.records.readers.field_samples import FieldSample
 
-__all__ = ["JsonSample", "fields_of_dates", "has_lines", "is_output_on_ring", "sampled_json"]
-
 # Unless its name says lines, a file whose first line is longer is taken for one array.
 LONG_LINE_BYTES = 1 << 20
 GLANCED_FILES = 4

@@ -10,14 +10,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from mapreduce.interfaces.datasets.logical.row_changes import RowChange
+from mapreduce.engines.kept.changed_rows import RowChange
 from mapreduce.interfaces.datasets.sources.table_files import file_sizes
 from mapreduce.interfaces.sessions.session import current_session
 from mapreduce.records import readers
 from mapreduce.records.outputs.styles import is_escaped_part
 from mapreduce.records.readers.folders import agreed_types, folder_columns, folder_type
-
-__all__ = ["changes_by_names"]
 
 
 def changes_by_names(reader: Any, paths: Sequence[str]) -> Iterator[RowChange]:

@@ -15,8 +15,6 @@ from mapreduce.records.readers.parquet import Parquet
 if TYPE_CHECKING:
     import pyarrow as pa
 
-__all__ = ["needless", "ruled_out", "skippable"]
-
 
 def ruled_out(reader: Parquet, names: Sequence[str]) -> dict[str, str]:
     """Return {file name: the column of a condition that its folders fail}. It opens no file."""

@@ -26,19 +26,6 @@ from mapreduce.records.inputs.names import is_on_peers, is_remote, is_ring
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.inputs.streams import open_stored
 
-__all__ = [
-    "BATCH_BYTES",
-    "MAX_LOCAL_FILES",
-    "SAMPLE_FILES",
-    "Beginning",
-    "Stretch",
-    "beginnings",
-    "evenly_spaced",
-    "further_beginnings",
-    "needs_peers",
-    "stretches",
-]
-
 T = TypeVar("T")
 
 # An input of up to so many bytes is sampled whole. This bounds the wait in `read_csv`.

@@ -29,20 +29,6 @@ from mapreduce.records.readers import Csv
 from mapreduce.records.readers.batches import Batch, ListBatch
 from mapreduce.records.readers.tables import row_batches
 
-__all__ = [
-    "ROWS_PER_FILE_ON_PEERS",
-    "LastRowsFirst",
-    "decoding_of",
-    "first_rows_on_peers",
-    "good_and_bad",
-    "last_rows",
-    "opened_batches",
-    "readable_files",
-    "skips_bad_rows",
-    "uncounted",
-    "untyped",
-]
-
 # A job samples every file, so it takes fewer rows of each.
 ROWS_PER_FILE_ON_PEERS = 1_000
 _WHOLE_FILE_BYTES = 1 << 50

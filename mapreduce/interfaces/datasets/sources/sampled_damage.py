@@ -19,8 +19,6 @@ from mapreduce.records.inputs.damage import is_damage, with_remedy
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.readers.file_checks import damage_near_start
 
-__all__ = ["SampledDamage"]
-
 # Of the uncompressed bytes of all sampled files together.
 CHECKED_BYTES = 16 * SAMPLE_BYTES
 

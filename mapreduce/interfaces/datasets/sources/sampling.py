@@ -62,8 +62,6 @@ from mapreduce.records.readers.rows import plain_name
 from mapreduce.records.readers.table_rows import RowBatch
 from mapreduce.system.warning_lines import warn
 
-__all__ = ["SettledCsv", "folder_examples", "settled_csv", "with_all_columns"]
-
 # In a session that skips bad rows, a stray row beyond so many is skipped, and makes no column text.
 ROWS_IF_SKIPPING = 20_000
 # Columns are judged so many rows at a time: fewer would cost more calls, and all of them more memory.

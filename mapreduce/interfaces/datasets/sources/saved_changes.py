@@ -11,8 +11,8 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Any
 
+from mapreduce.engines.kept.changed_rows import RowChange
 from mapreduce.errors import InputError
-from mapreduce.interfaces.datasets.logical.row_changes import RowChange
 from mapreduce.interfaces.datasets.sources.changed_values import EMPTY_ROW, LINE_END, findings_in, gap_in
 from mapreduce.interfaces.datasets.sources.sample_positions import needs_peers
 from mapreduce.interfaces.datasets.sources.sample_reading import (
@@ -28,8 +28,6 @@ from mapreduce.records.readers import Csv, JsonLines, Parquet, Text
 from mapreduce.records.readers.documents import SelectedJson
 from mapreduce.records.readers.folders import OF_DELTA
 from mapreduce.records.readers.lake_tables import with_partition_types
-
-__all__ = ["changes_by_content"]
 
 COMPARED_BYTES = 4 << 10  # of each file
 

@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from mapreduce.engines.kept.changed_rows import RowChange
 from mapreduce.errors import InputError
 from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.columns.of_sources import columns_of_items, columns_of_reader
 from mapreduce.interfaces.datasets.logical.nodes import Read
-from mapreduce.interfaces.datasets.logical.row_changes import RowChange
 from mapreduce.job_checks import check_step
 from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.planned import PlannedStep
@@ -27,8 +27,6 @@ from mapreduce.records.inputs.split_planning import expand, paths_of
 from mapreduce.records.inputs.streams import first_bytes
 from mapreduce.records.readers import Text
 from mapreduce.records.values.columns import short_repr
-
-__all__ = ["files_node", "format_ending", "items_node"]
 
 MAX_ITEM_TASKS = 256
 _PARQUET_START = b"PAR1\x15"  # the magic number, and the first byte of a Thrift header

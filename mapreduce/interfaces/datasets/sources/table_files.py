@@ -27,15 +27,6 @@ from mapreduce.records.readers.field_samples import FieldSample
 from mapreduce.records.readers.folders import agreed_types, folder_columns, folder_type
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "dates_in_folders",
-    "file_sizes",
-    "folders_of_input",
-    "ring_states",
-    "types_recorded_in",
-    "warn_of_slips",
-]
-
 MANY_PARTS = 8
 SMALL_PART_BYTES = 1 << 20
 

@@ -23,8 +23,6 @@ from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers.field_samples import looks_like_number
 from mapreduce.records.readers.field_types import plain_number
 
-__all__ = ["JUDGED_LAST_ROWS", "Totals", "may_end_with_totals"]
-
 Rows = Sequence[Mapping[str, str]]
 
 JUDGED_LAST_ROWS = 200

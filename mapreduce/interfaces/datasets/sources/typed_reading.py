@@ -12,6 +12,7 @@ from dataclasses import fields, replace
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.engines.kept.changed_rows import RowChange
 from mapreduce.errors import InputError, JobDefinitionError
 from mapreduce.interfaces.datasets.api.dataset import Dataset, Row, read
 from mapreduce.interfaces.datasets.api.other_keywords import check_keywords
@@ -22,7 +23,6 @@ from mapreduce.interfaces.datasets.columns.known import UNKNOWN, Columns, column
 from mapreduce.interfaces.datasets.columns.spellings import check_spellings
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.nodes import Read
-from mapreduce.interfaces.datasets.logical.row_changes import RowChange
 from mapreduce.interfaces.datasets.sources.json_sampling import (
     JsonSample,
     fields_of_dates,
@@ -47,7 +47,6 @@ from mapreduce.records.readers.folders import agreed_types, folder_type
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.api.dataset import Paths
 
-__all__ = ["read_csv", "read_json", "read_parquet"]
 
 _SAMPLED_FIELDS = (
     "all_columns",

@@ -10,8 +10,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-__all__ = ["connect", "connected"]
-
 Send = Callable[[bytes], None]
 
 # By process id: a process that user code forks must not write to the worker's connection.

@@ -18,19 +18,6 @@ from typing import Any, NamedTuple
 
 from mapreduce.system.terminal import footer_hidden
 
-__all__ = [
-    "MAX_RECORD_BYTES",
-    "Filtering",
-    "as_text",
-    "destination",
-    "encode",
-    "fields_of",
-    "filter_names",
-    "handlers_of",
-    "replay",
-    "rewritten",
-]
-
 MAX_RECORD_BYTES = 256 << 10
 CUT_FIELD_CHARS = 4_000
 _CUT = " (cut: the log record is too long) "

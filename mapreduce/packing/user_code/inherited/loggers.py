@@ -47,8 +47,6 @@ from mapreduce.packing.user_code.inherited.log_records import (
 from mapreduce.packing.user_code.inherited.logging_setup import LoggingSetup
 from mapreduce.packing.user_code.whose_code import is_users_module
 
-__all__ = ["adopt_logging", "present_logging"]
-
 _undo = ExitStack()  # a session's worker serves one job after another
 # By their ids, since a handler may be unhashable.
 _of_imports: WeakValueDictionary[int, logging.Handler] = WeakValueDictionary()

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-__all__ = ["LoggingSetup"]
-
 
 class LoggingSetup(NamedTuple):
     """How the script has configured `logging`. Loggers go by their names.

@@ -23,7 +23,6 @@ from mapreduce.packing.user_code.inherited.warning_filters import Filter
 if TYPE_CHECKING:  # a job without a script starts faster without the modules of `share`
     from mapreduce.system.sharing.paths import SharedPaths
 
-__all__ = ["directory_in", "setup_in", "shared_in", "with_setup", "without_setup"]
 
 FORMAT = 1
 _SHARED_FIELDS = 8

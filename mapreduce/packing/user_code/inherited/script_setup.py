@@ -19,8 +19,6 @@ from typing import NamedTuple
 from mapreduce.packing.user_code.inherited.logging_setup import LoggingSetup
 from mapreduce.packing.user_code.inherited.warning_filters import Filter, present_filters, set_filters
 
-__all__ = ["ScriptSetup", "adopt", "present_setup"]
-
 _COMMANDS = ("mapreduce.interfaces.cli.", "mapreduce.extensions.mrjobs.", "p2p.cli.")
 
 

@@ -18,8 +18,6 @@ from collections.abc import Sequence
 from functools import cache, lru_cache
 from typing import Any, Literal, NamedTuple
 
-__all__ = ["Filter", "inherit_errors", "present_filters", "set_filters"]
-
 
 class Filter(NamedTuple):
     """The arguments of `warnings.filterwarnings`."""

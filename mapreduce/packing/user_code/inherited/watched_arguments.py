@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Protocol
 
-__all__ = ["Reads", "WatchedArguments"]
-
 # Changes are among them: afterwards the list no longer shows what the task began with.
 _WATCHED_METHODS = (
     *("__add__", "__contains__", "__delitem__", "__eq__", "__iadd__", "__iter__", "__len__", "__mul__"),

@@ -21,8 +21,6 @@ from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.inherited.preamble import without_setup
 from mapreduce.system.whole_files import read_bytes
 
-__all__ = ["HASH_SEED", "Revision", "key_of", "own_hash_seed", "revision_in", "with_revision"]
-
 HASH_SEED = "PYTHONHASHSEED"
 _START = pickle.PROTO + b"\x05" + pickle.NONE + pickle.POP + pickle.BINBYTES
 _LENGTH = struct.Struct("<I")

@@ -40,19 +40,6 @@ from mapreduce.packing.user_code.revised.revisions import Revision, key_of
 from mapreduce.packing.user_code.state.library_settings import Setting, apply_setting
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 
-__all__ = [
-    "after_initializer",
-    "apply_new_settings",
-    "before_initializer",
-    "can_update",
-    "is_initialized",
-    "is_outdated",
-    "loading",
-    "name_definitions",
-    "restore_initializers_setup",
-    "taken_values",
-]
-
 _CLOUDPICKLE = "cloudpickle.cloudpickle"
 _MISSING = object()
 

@@ -22,8 +22,6 @@ from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS
 from mapreduce.packing.user_code.state.kept_analyses import analyses
 from mapreduce.packing.user_code.whose_code import names_of
 
-__all__ = ["Bindings", "bindings_of", "outline_of"]
-
 _CONSTANT_NODES = (
     *(ast.Constant, ast.Tuple, ast.List, ast.Set, ast.Dict, ast.BinOp, ast.UnaryOp, ast.Call, ast.Attribute),
     *(ast.operator, ast.unaryop, ast.expr_context, ast.keyword),

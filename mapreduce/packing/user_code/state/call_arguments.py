@@ -10,8 +10,6 @@ from typing import NamedTuple
 from mapreduce.packing.user_code.state.bytecode import MAX_ANALYSED, Path, nested
 from mapreduce.packing.user_code.state.data_flow import NEW, DataFlow
 
-__all__ = ["WrittenCall", "calls_in"]
-
 _CONSTANT = "<constant>"
 _COMPUTED = "<computed>"
 

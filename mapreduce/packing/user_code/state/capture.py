@@ -40,8 +40,6 @@ from mapreduce.packing.user_code.state.row_files import definitions_in
 from mapreduce.packing.user_code.state.shared_memory import is_guarding
 from mapreduce.planned import PlannedJob
 
-__all__ = ["Capture", "JobWalk", "capture_of"]
-
 MAX_SEARCHED_ITEMS = 1_000  # of a container that is pickled anyway
 # Pickles take from these modules what rebuilds a random generator.
 _OF_GENERATORS = frozenset({"numpy.random._pickle", "random", "torch._C"})

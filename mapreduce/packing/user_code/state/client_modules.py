@@ -24,8 +24,6 @@ from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS, SETTER
 from mapreduce.packing.user_code.user_frames import near_path
 from mapreduce.packing.user_code.whose_code import names_of
 
-__all__ = ["edits_for_module"]
-
 _OF_SCRIPT_ONLY = frozenset({"eval", "globals", "input", "locals", "open", "vars"})
 _DEFINITIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.ClassDef)
 

@@ -17,8 +17,6 @@ from mapreduce.packing.user_code.state.bytecode import uses_of
 from mapreduce.packing.user_code.state.definitions import closed_values
 from mapreduce.packing.user_code.user_frames import near_path
 
-__all__ = ["culprits_in"]
-
 
 def culprits_in(functions: Iterable[FunctionType], is_culprit: Callable[[object], bool]) -> list[str]:
     """Describe each variable of the script that these functions use, if its value is a culprit."""

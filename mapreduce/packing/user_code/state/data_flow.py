@@ -14,8 +14,6 @@ from typing import NamedTuple
 
 from mapreduce.packing.user_code.state.bytecode import Path
 
-__all__ = ["RESULT", "SUPER", "CallSite", "DataFlow"]
-
 ITEM = "[]"
 RESULT = "()"
 NEW: Path = ()

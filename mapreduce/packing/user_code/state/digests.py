@@ -46,8 +46,6 @@ from mapreduce.system.annotations import (
     lazy_parts,
 )
 
-__all__ = ["Digests", "digest_of"]
-
 _DESCRIPTORS = (types.MemberDescriptorType, types.GetSetDescriptorType)
 _STATELESS = ("lock", "RLock")
 _FEW = 100  # more objects of one class are digested as a table

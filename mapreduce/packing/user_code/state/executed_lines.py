@@ -18,8 +18,6 @@ from typing import NamedTuple
 from mapreduce.packing.user_code.held_sources import line_of_source
 from mapreduce.packing.user_code.state.bytecode import bound_by_imports, line_of
 
-__all__ = ["ExecutedLines", "executed_lines", "last_line_of", "loaded_names"]
-
 _ALL_LINES = sys.maxsize
 
 

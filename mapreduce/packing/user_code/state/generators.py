@@ -17,8 +17,6 @@ from typing import Any
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.state.shared_memory import is_guarding, object_reduction, read_only_reduction
 
-__all__ = ["is_generator", "is_generator_class", "is_shared", "shared_reduction"]
-
 # By the name of its class, where a library has its own.
 _SHARED = {
     "Random": ("random", "_inst"),

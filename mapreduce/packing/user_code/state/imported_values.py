@@ -53,8 +53,6 @@ from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.difference_rule import Difference, report_prevented
 from mapreduce.system.our_files import OUR_ROOT
 
-__all__ = ["changed_since_import", "forget_outdated"]
-
 IMPORT_LIMIT_S = 120.0
 _OF_DATA = ("builtins", "datetime", "decimal", "pathlib", "pathlib._local", "time", "uuid")
 _MATCHES_NO_VALUE = "depends on the arguments"

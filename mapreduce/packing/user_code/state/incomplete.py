@@ -17,8 +17,6 @@ from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.inherited.preamble import without_setup
 from mapreduce.packing.user_code.pickles import Deferred
 
-__all__ = ["completed", "is_incomplete", "pickle_of"]
-
 _MARK = b"\x00+"  # every pickle ends with a full stop
 
 

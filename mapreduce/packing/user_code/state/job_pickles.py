@@ -30,15 +30,6 @@ from mapreduce.packing.user_code.state.shared_memory import is_guarding
 from mapreduce.planned import PlannedJob
 from mapreduce.system.warning_lines import warn
 
-__all__ = [
-    "UnpicklableVariable",
-    "general_remedy",
-    "is_revised",
-    "note_unopened",
-    "packed_captures",
-    "pickled_with_capture",
-]
-
 is_revised: ContextVar[bool] = ContextVar("workers choose what they take of the job", default=False)
 _collected: ContextVar[list[Capture] | None] = ContextVar("packed captures", default=None)
 

@@ -29,8 +29,6 @@ from xxhash import xxh3_128_digest, xxh3_128_hexdigest
 from mapreduce.system.cache_entries import read_entry, trim_entries, write_entry
 from mapreduce.system.optional_files import bytes_in, cache_directory
 
-__all__ = ["KeptAnalyses", "analyses"]
-
 T = TypeVar("T")
 Subject = TypeVar("Subject", CodeType, bytes)
 

@@ -21,8 +21,6 @@ from typing import Any, cast
 
 from mapreduce.packing.user_code.state.bytecode import Path, uses_of
 
-__all__ = ["is_lazy", "module_behind", "placeholder", "resolve", "resolved_globals", "statement_of"]
-
 _PLACEHOLDER: type | None = getattr(types, "LazyImportType", None)
 
 _failed: set[object] = set()  # each attempt would run the module's code again

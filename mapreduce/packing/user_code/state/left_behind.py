@@ -43,15 +43,6 @@ from mapreduce.packing.user_code.state.script_code import (
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 from mapreduce.system.difference_rule import has_stand_in
 
-__all__ = [
-    "LostSetting",
-    "refuse_losses",
-    "running_lines",
-    "unsent_state",
-    "unsent_state_before",
-    "warnings_of",
-]
-
 # Setters that choose how a process works or displays, not what it computes.
 _HARMLESS_SETTER = (
     r"seed|thread|cpu_count|memory|start_method|sharing_strategy|verbos|printoptions|progress"

@@ -29,8 +29,6 @@ from mapreduce.packing.user_code.state.reach import GlobalName, Reach, held_at
 from mapreduce.packing.user_code.state.script_code import Scope, packages_of, plugin_scopes, script_scopes
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES
 
-__all__ = ["Change", "assigned_values", "changes_in_libraries"]
-
 _USED_BY_ALL_JOBS = frozenset({"builtins", "codecs", "locale", "warnings"})
 # These describe the process, not its results.
 _OF_A_PROCESS = frozenset({"atexit", "logging", "multiprocessing", "os", "signal", "sys", *OUR_PACKAGES})

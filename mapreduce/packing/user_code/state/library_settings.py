@@ -21,18 +21,6 @@ from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.state import plot_settings
 from mapreduce.system.csv_limit import DEFAULT_LIMIT, programs_limit
 
-__all__ = [
-    "ERROR_FILTERS",
-    "LIBRARIES",
-    "OPTIMIZATION",
-    "Setting",
-    "Settings",
-    "apply_setting",
-    "changed_settings",
-    "setting_calls",
-    "settings_to_send",
-]
-
 Setting = tuple[str, str]
 """A module of `LIBRARIES`, and the name of one of its options."""
 

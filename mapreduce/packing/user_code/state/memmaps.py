@@ -11,8 +11,6 @@ from importlib import import_module
 from mmap import mmap
 from typing import Any, NamedTuple
 
-__all__ = ["memmap_reduction"]
-
 _MAPPINGS = "/proc/self/maps"
 
 

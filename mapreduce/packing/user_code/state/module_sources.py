@@ -32,8 +32,6 @@ from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.whole_files import read_bytes
 
-__all__ = ["ImportedSource", "is_edited", "source_of"]
-
 _sources: dict[str, ImportedSource] = {}
 
 

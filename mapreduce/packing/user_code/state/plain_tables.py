@@ -14,8 +14,6 @@ from typing import Any
 
 from mapreduce.packing.user_code.state.heap import PLAIN
 
-__all__ = ["is_plain_table"]
-
 MIN_ROWS = 10_000
 MAX_DEPTH = 8
 BATCH_ROWS = 256  # they stay in the processor's cache for all passes

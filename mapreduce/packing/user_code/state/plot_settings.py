@@ -10,8 +10,6 @@ from collections.abc import Iterator
 from functools import cache
 from types import ModuleType
 
-__all__ = ["PLOT_METHODS", "SETTER_SOURCE", "is_plot_setting", "plot_options"]
-
 PLOT_METHODS = ("plot", "hist", "boxplot")  # pandas draws with these, and imports matplotlib only then
 SETTER_SOURCE = (
     "kind, _, key = name.partition(' '); "

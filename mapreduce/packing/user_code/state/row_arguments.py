@@ -16,8 +16,6 @@ from types import FunctionType, MethodType
 from mapreduce.instances import is_mapper_class
 from mapreduce.packing.user_code.state.reach import Reach
 
-__all__ = ["row_arguments"]
-
 
 def row_arguments(given: Iterable[object], found: Reach) -> dict[FunctionType, set[str]]:
     """Return those arguments for each function behind the callables that a task was given."""

@@ -14,8 +14,6 @@ from mapreduce.packing.user_code.code import MAIN
 from mapreduce.packing.user_code.state.definitions import module_of
 from mapreduce.packing.user_code.state.reach import reach
 
-__all__ = ["definitions_in", "holding_rows"]
-
 _definitions: dict[str, list[object]] = {}  # by path
 
 

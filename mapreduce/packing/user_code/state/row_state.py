@@ -46,8 +46,6 @@ from mapreduce.packing.user_code.state.reach import Named, Reach, reach
 from mapreduce.packing.user_code.state.row_arguments import row_arguments
 from mapreduce.packing.user_code.whose_code import is_users_file, places_of
 
-__all__ = ["gathered_names", "may_carry_state", "may_change_state"]
-
 # With these a function tells its file or task from the next.
 _TELLING_NAMES = frozenset({"input_path", "task_id"})
 _CONSTRUCTORS = ("__init__", "__post_init__", "__new__", "__setstate__")

@@ -12,8 +12,6 @@ from types import FunctionType, ModuleType
 from mapreduce.packing.user_code.state.bytecode import CALLS, FILLS, Path, bound_by_imports
 from mapreduce.packing.user_code.whose_code import names_of
 
-__all__ = ["is_seed_call"]
-
 _GENERATORS = ("random", "numpy.random")
 
 

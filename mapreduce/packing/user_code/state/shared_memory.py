@@ -20,17 +20,6 @@ from xxhash import xxh3_64_digest
 from mapreduce.packing.user_code.state.memmaps import memmap_reduction
 from mapreduce.system.difference_rule import Difference, report
 
-__all__ = [
-    "copies",
-    "is_guarding",
-    "is_shared_array",
-    "object_reduction",
-    "read_only_reduction",
-    "shared_objects",
-    "shares_memmaps",
-    "warn_of_writes",
-]
-
 
 class SharedObjects(Protocol):
     """The locks, queues and the like that a pool's calls share with their script."""

@@ -31,8 +31,6 @@ from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.packing.user_code.state.known_effects import Effects
 from mapreduce.packing.user_code.state.reach import Walk
 
-__all__ = ["Effects", "effects_of"]
-
 # A larger container is data, and its first items stand for the rest.
 MAX_ITEMS = 1_000
 _CONTAINERS = (dict, list, tuple, set, frozenset)

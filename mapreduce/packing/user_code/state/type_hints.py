@@ -25,8 +25,6 @@ from mapreduce.packing.user_code.code import MAIN
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.system.annotations import annotations_of, is_alias, is_type_parameter, lazy_parts
 
-__all__ = ["HintReducer", "annotate_reduction", "annotation_attributes", "with_evaluated_annotations"]
-
 Reduction = tuple[Any, ...]
 _STARS = {"TypeVar": "", "TypeVarTuple": "*", "ParamSpec": "**"}
 

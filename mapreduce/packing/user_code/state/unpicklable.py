@@ -30,17 +30,6 @@ from mapreduce.packing.user_code.state.script_code import replaced_by_program, t
 from mapreduce.packing.user_code.user_frames import near_path, users_frames
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
 
-__all__ = [
-    "by_name",
-    "held_by_modules",
-    "held_by_script",
-    "is_unopenable",
-    "is_unpicklable",
-    "new_locals",
-    "script_globals_among",
-    "why_not_by_name",
-]
-
 
 def is_unpicklable(value: object, named: Mapping[int, Any]) -> bool:
     """Whether pickling fails for a value that is no code. See `packed_value` for `named`."""

@@ -29,8 +29,6 @@ from mapreduce.packing.user_code.state.reach import GlobalName, Reach
 from mapreduce.packing.user_code.whose_code import names_of
 from mapreduce.system.exclusions import Exclusions
 
-__all__ = ["differs_from_source", "variables_in"]
-
 MAX_WRAPPERS = 100
 _WRAPPED_IN = {staticmethod: "__func__", classmethod: "__func__", property: "fget", cached_property: "func"}
 

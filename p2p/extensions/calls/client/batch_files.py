@@ -8,8 +8,6 @@ from mapreduce.errors import ShareFailed
 from mapreduce.extensions.calls.direct.sites import Handover
 from mapreduce.system.sharing.lazy_share import LazyShare
 
-__all__ = ["BatchFiles"]
-
 
 class BatchFiles:
     """Tells an executor's shared folder which batches begin, finish or are interrupted.

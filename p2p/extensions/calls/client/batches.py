@@ -63,11 +63,11 @@ from p2p.extensions.calls.peer.channel import MAX_TO_PEER_BYTES
 from p2p.messages import calls as q
 
 if TYPE_CHECKING:
+    from mapreduce.extensions.calls.call_writer import Pickled
     from mapreduce.extensions.calls.direct.call_progress import Contents
     from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
-    from mapreduce.extensions.calls.programs import Pickled, Program
+    from mapreduce.extensions.calls.programs import Program
 
-__all__ = ["Batches"]
 
 MAX_LOSSES_IN_A_ROW = 5
 MAX_VALUES = 16_384  # the bound of `RunBatch.values`

@@ -50,13 +50,12 @@ from mapreduce.reports.traces.stack_times import StackTimes, hot_frame
 from mapreduce.reports.traces.trace import AttemptState, PeerCalls
 from mapreduce.system.sharing.link_waits import waits_text
 from mapreduce.tasks.common.orders import CallReport
-from membership.view import NodeId
+from membership.bounds import NodeId
 
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.call_progress import CallCounts, Contents
     from mapreduce.extensions.calls.direct.dispatcher import Submission
 
-__all__ = ["CallLog", "LoggedBatch"]
 
 FIRST_GRAIN_S = 0.1
 SPANS_PER_DOUBLING = 500

@@ -22,8 +22,6 @@ from p2p.process.system import Wakeup
 from p2p.transport.interface import LinkEnded, LinkFailed
 from p2p.transport.keys import KeySet
 
-__all__ = ["CallConnection", "LinkConnection"]
-
 MEMBERS_EVERY_S = 1.0
 FAREWELL_S = 1.0
 

@@ -42,7 +42,6 @@ if TYPE_CHECKING:
     from mapreduce.interfaces.sessions.session import Session
     from mapreduce.packing.user_code.code import Code
 
-__all__ = ["Courier"]
 
 ResultT = TypeVar("ResultT")
 

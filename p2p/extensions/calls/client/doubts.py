@@ -18,8 +18,6 @@ from mapreduce.extensions.calls.direct.sites import Doubted, Ended, Event, Outco
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.system.plain_text import size_text
 
-__all__ = ["with_doubt"]
-
 _FAILED_STEP = {BROKEN: "its initializer", NOT_LOADED: "loading it", MACHINE_ERROR: "it"}
 _OUR_CLASS = re.compile(r"^mapreduce\.[\w.]+: ")  # its message says all
 

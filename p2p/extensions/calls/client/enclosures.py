@@ -24,10 +24,9 @@ from weakref import WeakSet
 from mapreduce.extensions.calls.pickle_pieces import filled_in
 
 if TYPE_CHECKING:
+    from mapreduce.extensions.calls.call_writer import Pickled
     from mapreduce.extensions.calls.large_values import LargeValue
-    from mapreduce.extensions.calls.programs import Pickled
 
-__all__ = ["Enclosures", "with_enclosed"]
 
 FIRST_STORED = 8
 MAX_REPEATED_SHARE = 0.25

@@ -42,8 +42,6 @@ from p2p.extensions.calls.peer.channel import KEEP_ALIVE_S, Channel, Received, S
 from p2p.messages.calls import ChannelClosed, HoldCarriers, Packet, Slots, ToClient, ToPeer
 from p2p.messages.keys import ALONE_META
 
-__all__ = ["QUIET_S", "Links", "PeerLinks"]
-
 QUIET_S = 3 * KEEP_ALIVE_S
 SUSPECT_S = 10.0
 SILENT_S = 30.0  # many peers that share a slow link each take long for one packet

@@ -19,7 +19,6 @@ from p2p.extensions.calls.client.package_folders import PackageFolders, folders_
 if TYPE_CHECKING:
     from mapreduce.interfaces.sessions.session import Session
 
-__all__ = ["CarriedOriginals"]
 
 LOOKING_SHARE = 0.05  # of the time, while calls run: a side file may be a large directory
 

@@ -19,8 +19,6 @@ from mapreduce.system.exclusions import Exclusions
 from mapreduce.system.machine import current_directory
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["PackageFolders", "folders_of_outputs"]
-
 
 @dataclass(slots=True)
 class _Folder:

@@ -18,10 +18,9 @@ from xxhash import xxh3_128_hexdigest
 from mapreduce.extensions.calls.pickle_pieces import BULK_BYTES, LARGE_BYTES
 
 if TYPE_CHECKING:
+    from mapreduce.extensions.calls.call_writer import Pickled
     from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
-    from mapreduce.extensions.calls.programs import Pickled
 
-__all__ = ["Repeats"]
 
 MAX_COUNTED = 4096
 MAX_STORED = 256  # beyond this, the one that was unused for longest is dropped

@@ -52,12 +52,12 @@ from p2p.transport import saved_ring
 from p2p.transport.keys import KeySet
 
 if TYPE_CHECKING:
+    from mapreduce.extensions.calls.call_writer import Pickled
     from mapreduce.extensions.calls.direct.call_progress import Contents
     from mapreduce.extensions.calls.large_values import LargeValues
-    from mapreduce.extensions.calls.programs import Pickled, Program
+    from mapreduce.extensions.calls.programs import Program
     from mapreduce.interfaces.sessions.session import Session
 
-__all__ = ["RingSites", "open_ring_sites"]
 
 TICK_S = 1.0
 # Waits are counted in ticks, so the time in which this process sleeps is not blamed on the ring.

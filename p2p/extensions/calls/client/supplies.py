@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.large_values import LargeValue
     from mapreduce.extensions.calls.programs import Program
 
-__all__ = ["CarrierJob", "Errands", "Loan", "Supplies"]
-
 
 class CarrierJob(NamedTuple):
     """An accepted carrier, and the ring files that were put for it alone."""

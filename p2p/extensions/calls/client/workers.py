@@ -23,8 +23,6 @@ from mapreduce.system.sharing.lazy_share import LazyShare
 from p2p.extensions.calls.client.links import Links
 from p2p.messages import calls as q
 
-__all__ = ["RingWorkers"]
-
 
 class RingWorkers:
     """Tracks which peers have workers of one executor, and has those exit.

@@ -19,8 +19,7 @@ from dataclasses import dataclass
 from math import inf
 
 from mapreduce.engines.protocol.call_news import CallNews
-from mapreduce.engines.protocol.outcome import FailureKind, JobStatus
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, JobStatus
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.user_code.versions import PYTHON
 from p2p.core.context import Context
@@ -32,8 +31,6 @@ from p2p.jobs.leading import JobLeading
 from p2p.jobs.submitting.packages import JobPackages, State
 from p2p.messages.calls import CarrierHeld, Obstacle
 from p2p.storage.job_files import JobFiles
-
-__all__ = ["Carriers"]
 
 ROUND_S = 2.0
 MAX_MISSED = 15

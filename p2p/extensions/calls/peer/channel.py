@@ -42,8 +42,6 @@ from msgspec.msgpack import Decoder, encode
 from p2p.errors import MalformedFrame, OversizedFrame
 from p2p.messages.calls import ChannelClosed, Packet, ToClient, ToPeer
 
-__all__ = ["KEEP_ALIVE_S", "MAX_TO_PEER_BYTES", "Channel", "client_end", "peer_end"]
-
 PACKET_BYTES = 128 << 10  # a second at 1 Mbit/s, so a slow link is not taken for a silent one
 WINDOW_BYTES = 4 << 20
 ACKNOWLEDGE_BYTES = WINDOW_BYTES // 8

@@ -44,7 +44,7 @@ from math import inf
 from typing import assert_never
 
 from mapreduce.engines.protocol.effects import DirectCalls
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.tasks.common.orders import CallReport, ScriptAnswer, ScriptQuestion, pack_report
 from mapreduce.tasks.parent.child_output import Logged, Printed
@@ -61,8 +61,6 @@ from p2p.messages import calls as c
 from p2p.tasks.events import WorkerLeft, WorkerNews
 from p2p.tasks.runner import TaskRunner
 from p2p.transport.interface import Connection
-
-__all__ = ["CallHost"]
 
 MAX_CHANNELS = 1_024
 MAX_BATCHES_PER_SLOT = 16  # of one channel; a client needs two to keep a slot busy

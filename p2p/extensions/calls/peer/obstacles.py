@@ -12,9 +12,8 @@ from mapreduce.errors import Cause
 from p2p.messages.calls import BatchDeclined, BatchFailed, Obstacle
 
 if TYPE_CHECKING:
-    from mapreduce.engines.protocol.record import Failure
+    from mapreduce.engines.protocol.outcome import Failure
 
-__all__ = ["Declined", "answer_to_failure", "sendable"]
 
 _OF_THIS_PEER = (FailureKind.ENVIRONMENT_FAILED, FailureKind.INPUT_GONE, FailureKind.NOT_BEGUN)
 

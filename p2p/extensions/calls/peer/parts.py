@@ -10,8 +10,6 @@ from p2p.extensions.calls.peer.host import CallHost
 from p2p.extensions.calls.peer.values import CallValues
 from p2p.peer.parts import EngineParts
 
-__all__ = ["CallParts"]
-
 
 class CallParts:
     """The parts, which add themselves to the engine's hooks. `answer` is as in `CallHost`."""

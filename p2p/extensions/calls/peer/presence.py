@@ -10,8 +10,6 @@ from __future__ import annotations
 
 from p2p.extensions.calls.peer.channel import KEEP_ALIVE_S
 
-__all__ = ["AWAKE_S", "MAX_SILENCE_S", "RECONNECT_S", "expiry"]
-
 MAX_SILENCE_S = 600.0
 AWAKE_S = 4 * KEEP_ALIVE_S  # a client that was heard so recently is not asleep
 RECONNECT_S = 5.0

@@ -23,8 +23,6 @@ from p2p.files.blobs.extent_copies import ExtentCopies, ExtentCopy
 from p2p.messages.calls import Obstacle
 from p2p.storage.job_files import JobFiles
 
-__all__ = ["CallValues", "Value"]
-
 MAX_VALUES = 16_384  # of one channel
 
 

@@ -60,8 +60,6 @@ from p2p.extensions.each_and_launch.client.saver import Saver
 from p2p.messages.roles import Role
 from p2p.transport.keys import Token
 
-__all__ = ["detach"]
-
 # These change what Python itself does, so they travel unasked.
 _OF_PYTHON = (
     *("PYTHONDEVMODE", "PYTHONFAULTHANDLER", "PYTHONHASHSEED", "PYTHONINTMAXSTRDIGITS", "PYTHONIOENCODING"),

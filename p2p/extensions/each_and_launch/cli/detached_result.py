@@ -39,8 +39,6 @@ from p2p.extensions.each_and_launch.client.elsewhere import (
 )
 from p2p.extensions.each_and_launch.client.run_notes import RunNote
 
-__all__ = ["deliver_detached"]
-
 
 def deliver_detached(
     job: str, rows: Iterable[Any], options: FollowOptions, on_stored: Callable[[], None] = lambda: None

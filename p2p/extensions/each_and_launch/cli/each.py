@@ -36,8 +36,6 @@ from mapreduce.system.whole_files import entries_below
 from p2p.cli.jobs.submit import submit
 from p2p.cli.options import ring_of_up
 
-__all__ = ["each"]
-
 _OF_THE_SESSION = (
     *("workers", "memory_bytes", "temp_dir", "hidden", "max_runtime_s", "keep_bytes", "report"),
     *("replicas", "priority", "resubmit", "underscores"),

@@ -67,8 +67,6 @@ from p2p.extensions.each_and_launch.client.saver import Saver
 from p2p.messages.roles import Role
 from p2p.transport.keys import Token
 
-__all__ = ["deliver", "end_jobs", "launch", "remove_leftovers"]
-
 _BORROWED = (
     *("peer", "via", "overwrite", "env", "max_runtime", "replicas"),
     *("quiet", "detach", "timeout", "keys", "cluster", "token"),

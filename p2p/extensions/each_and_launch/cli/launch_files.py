@@ -18,8 +18,6 @@ from p2p.client.jobs import JobHandle
 from p2p.errors import PeerError
 from p2p.extensions.each_and_launch.client.fetching import files_of, latest_snapshot, let_expire, pinned
 
-__all__ = ["deliver_partial", "write_files"]
-
 
 def write_files(job: str, files: Iterable[tuple[str, Iterable[bytes], int]], options: FollowOptions) -> None:
     """Write the files of a script that has ended. They replace those that were fetched while it ran."""

@@ -46,8 +46,6 @@ from mapreduce.system.sharing.paths import relative_to, with_parents
 from membership.bounds import UInt
 from p2p.messages.shares import ABSENT, FOLDER, Link, Mode, RelativePath
 
-__all__ = ["Change", "Start", "changes_in", "without_upgrade_row"]
-
 PIECE_BYTES = 1 << 20
 CHANGES_PER_ROW = 1_000
 # Results of 0.7 to 0.14 have this row before their changes.

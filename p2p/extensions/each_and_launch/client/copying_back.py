@@ -39,7 +39,7 @@ from mapreduce.system.output_syncs import sync_output
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to, with_parents
 from mapreduce.system.sharing.share_errors import Failures
 from mapreduce.system.whole_files import discard
-from p2p.client.trash import Trash
+from p2p.client.trash.pool_trash import Trash
 from p2p.client.trash.takeover import take_over
 from p2p.client.user_files.named_paths import AnchoredPath, NamedPaths
 from p2p.client.user_files.writing import Occupant, StagedFile, is_leftover, look_at, sibling_name
@@ -52,8 +52,6 @@ from p2p.extensions.shares.client.harvests import Harvests
 from p2p.extensions.shares.client.ledger import Ledger, Verdict
 from p2p.messages import shares as q
 from p2p.messages.shares import ABSENT, FOLDER
-
-__all__ = ["PassResult", "copy_back", "local_obstacle"]
 
 _PEER = "the ring"
 

@@ -37,8 +37,6 @@ from p2p.client.user_files.named_paths import NamedPaths
 from p2p.extensions.each_and_launch.client.changes import Change
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["Departure", "SinceDeparture"]
-
 SAMPLE_BYTES = 8 << 10
 _BACKUP_ENDINGS = (".backup", ".bak", ".old", ".orig")
 _OUR_COPY = re.compile(r"\.conflict-[0-9a-f]{8}$")

@@ -17,8 +17,6 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.named_files import checked_file
 from p2p.extensions.each_and_launch.client.changes import Change
 
-__all__ = ["LIST", "files_for_output", "name_in_output", "other_changes", "restore_times"]
-
 LIST = "_CHANGES"
 UP = "_up"  # stands for `..`
 RESERVED = "_reserved"  # holds the files whose names the output needs for itself

@@ -15,7 +15,8 @@ from mapreduce.records.inputs.names import shown
 from mapreduce.records.outputs.named_files import checked_file
 from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.warning_lines import warn
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.client.storing.many_files import remove_all
 from p2p.errors import PeerError
 from p2p.extensions.each_and_launch.client.detached.findings import MISSES_NAME
@@ -29,8 +30,6 @@ from p2p.extensions.each_and_launch.client.snapshots import (
     current_snapshot,
     folder_of,
 )
-
-__all__ = ["await_last_save", "files_of", "latest_snapshot", "let_expire", "pinned", "remove_saved"]
 
 SILENCE_S = 12.0  # several pulses of a life that saves
 POLL_S = 0.2

@@ -19,8 +19,6 @@ from p2p.client.job_client import JobClient
 from p2p.client.sending.launched import mark_of
 from p2p.transport.key_source import KeySource
 
-__all__ = ["cancel_pools", "end_lost_pools"]
-
 
 def end_lost_pools(job: str) -> None:
     """Call this with the life's lock, before its script starts. A failure costs only that wait."""

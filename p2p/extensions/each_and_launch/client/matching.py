@@ -18,8 +18,6 @@ from mapreduce.system.warning_lines import warn
 from p2p.extensions.shares.client.manifest import Manifest
 from p2p.messages.shares import EntryKind
 
-__all__ = ["Matches", "matches_of"]
-
 
 class Matches(NamedTuple):
     """The paths that the shares of a launch match.

@@ -23,8 +23,6 @@ from mapreduce.system.optional_files import bytes_in, names_in, state_directory
 from mapreduce.system.sharing.paths import SharedPaths
 from p2p.extensions.each_and_launch.client.departure import Departure
 
-__all__ = ["RunNote", "locked", "note_of", "remember", "save"]
-
 MAX_AGE_S = 400 * 86400.0  # since the start or the last `attach`; later, that needs --share
 
 

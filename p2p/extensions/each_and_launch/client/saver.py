@@ -55,8 +55,6 @@ from p2p.extensions.each_and_launch.client.snapshots import (
 from p2p.extensions.each_and_launch.client.tracking import Tracker
 from p2p.transport.key_source import KeySource
 
-__all__ = ["Saver", "put_signal"]
-
 PERIOD_S = 10.0
 REST_S = 0.1  # a folder is at rest if nothing changes for so long
 # How long a look waits for that. With the period, it leaves 10 s of a checkpoint's 30 s for the copy.

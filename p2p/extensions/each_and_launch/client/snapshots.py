@@ -43,20 +43,10 @@ from msgspec import Struct, field, msgpack
 from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed
-from p2p.client.files import FileClient, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient
 from p2p.files.catalogue import LAUNCHES
 from p2p.messages.entries import Entry
-
-__all__ = [
-    "SPARE_TTL_S",
-    "BaleReader",
-    "LaunchSnapshot",
-    "Saved",
-    "SnapshotWriter",
-    "current_snapshot",
-    "folder_of",
-    "in_bale_order",
-]
 
 FORMAT = 1
 BALE_BYTES = 4 << 20

@@ -27,8 +27,6 @@ from mapreduce.system.sharing.patterns import matches, may_match_below
 from mapreduce.system.sharing.watcher import PathStatus, Watcher
 from p2p.extensions.each_and_launch.client.snapshots import BaleReader, Saved, in_bale_order
 
-__all__ = ["Tracker"]
-
 
 class Tracker:
     """The changes below some paths of `root`, from now on.

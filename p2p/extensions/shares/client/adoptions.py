@@ -25,8 +25,6 @@ from p2p.client.user_files.writing import look_at
 from p2p.extensions.shares.client.arrivals import Destination
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["Adoptions"]
-
 # Nobody has asked for these files, so they must not make a pool slow, or too large for its peers.
 MAX_BYTES = 256 << 20
 MAX_FILES = 20_000

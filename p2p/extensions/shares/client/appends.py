@@ -53,8 +53,6 @@ from p2p.extensions.shares.client.arrivals import Arrival, Destination
 from p2p.extensions.shares.client.ledger import Version
 from p2p.messages.shares import ABSENT, EMPTY, Tail
 
-__all__ = ["Appends", "CannotAppend"]
-
 USE_A_LOCK = "write it in the script, or hold a multiprocessing.Lock from opening to closing the file"
 
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.patterns import is_marker
 from mapreduce.system.sharing.share_errors import Failures
-from p2p.client.trash import Trash
+from p2p.client.trash.pool_trash import Trash
 from p2p.client.user_files.disks import Disks
 from p2p.client.user_files.named_paths import AnchoredPath, NamedPaths
 from p2p.client.user_files.writing import StagedFile
@@ -19,8 +19,6 @@ from p2p.extensions.shares.client.ledger import Ledger, Version
 from p2p.extensions.shares.client.sent_files import SentFiles
 from p2p.messages import shares as q
 from p2p.messages.shares import ABSENT, FOLDER
-
-__all__ = ["OWN_FILES", "Arrival", "Destination", "location_for", "reason_of", "travels_as_marker"]
 
 OWN_FILES = "give each call or task a file of its own, or use a multiprocessing.Lock"
 

@@ -18,8 +18,6 @@ from p2p.extensions.shares.client.harvest_context import HarvestContext, PathBlo
 from p2p.extensions.shares.client.ledger import Verdict, Version
 from p2p.messages.shares import ABSENT, EMPTY
 
-__all__ = ["ArrivingFiles"]
-
 
 class ArrivingFiles:
     """The files and links of one peer's channel."""

@@ -9,8 +9,6 @@ from collections.abc import Collection, Iterable, Mapping
 
 from p2p.messages.shares import Author, Writer
 
-__all__ = ["Attempts", "has_no_outcome"]
-
 
 class Attempts:
     """The interruptions and retries among the attempts of one session.

@@ -16,8 +16,6 @@ from p2p.extensions.calls.peer.channel import Channel
 from p2p.messages.calls import ChannelClosed, Packet
 from p2p.messages.shares import MAX_MESSAGE_BYTES, FromFolder, ShareClosed, SharePacket, ToFolder
 
-__all__ = ["FolderConnection", "FolderLinks"]
-
 
 class FolderLinks(PeerLinks[ToFolder, FromFolder]):
     """The links of one shared folder to the peers. A link has one slot while its peer answers."""

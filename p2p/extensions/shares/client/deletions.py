@@ -11,8 +11,6 @@ from p2p.extensions.shares.client.ledger import Verdict, Version
 from p2p.extensions.shares.client.memo_files import is_memo_entry
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["Deletions"]
-
 
 class Deletions:
     """The deletions of one peer's channel.

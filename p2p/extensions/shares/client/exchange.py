@@ -24,8 +24,6 @@ from p2p.extensions.shares.client.connection import FolderConnection, FolderLink
 from p2p.messages.shares import FileData, FromFolder, ToFolder
 from p2p.transport.keys import KeySet
 
-__all__ = ["ShareExchange", "ShareListener"]
-
 OUTAGE_S = 10.0
 MAX_QUEUED_BYTES = 16 << 20
 MESSAGE_BYTES = 1 << 10  # what a queued message costs besides its data

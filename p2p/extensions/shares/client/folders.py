@@ -23,8 +23,6 @@ from p2p.messages import shares as q
 from p2p.messages.readonly import FromMount, ReadonlyPath
 from p2p.messages.stock import digests_of, equal_buckets, unconfirmed
 
-__all__ = ["FolderSnapshot", "Folders"]
-
 ANSWER_S = 2.0  # a peer that stays silent for longer does not hold up the others
 POLL_S = 0.1
 

@@ -23,8 +23,6 @@ from p2p.extensions.shares.client.moves import ArrivedMoves
 from p2p.messages import shares as q
 from p2p.messages.shares import ABSENT, EMPTY
 
-__all__ = ["HarvestContext", "PathBlocked"]
-
 
 class PathBlocked(Exception):
     """Raised when a path on this machine cannot be changed. Its text is the reason."""

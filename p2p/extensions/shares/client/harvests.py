@@ -20,8 +20,6 @@ from p2p.extensions.shares.client.hidden import going_along
 from p2p.extensions.shares.client.storing import Storing
 from p2p.messages import shares as q
 
-__all__ = ["Change", "Harvests"]
-
 Change = (
     q.HarvestBegan
     | q.FileBegan

@@ -18,8 +18,6 @@ from p2p.client.user_files.writing import Occupant, StagedFile, is_temporary, lo
 from p2p.extensions.shares.client.arrivals import Arrival, Destination, location_for
 from p2p.messages import shares as q
 
-__all__ = ["going_along"]
-
 
 def going_along(ended: q.FolderEnded, destination: Destination, named: NamedPaths) -> Iterator[Arrival]:
     """Yield the changes that a folder's end means for its hidden content. Raises `OSError`."""

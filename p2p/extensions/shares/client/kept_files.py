@@ -17,8 +17,6 @@ from p2p.client.blobs.planning import BALE_BYTES, bale_of
 from p2p.extensions.shares.client.manifest import Delta
 from p2p.messages.stock import unconfirmed
 
-__all__ = ["without_kept"]
-
 
 def without_kept(delta: Delta, confirmed: dict[int, bytes]) -> Delta:
     """Return the same changes with only the blobs that a folder needs, given the buckets of each."""

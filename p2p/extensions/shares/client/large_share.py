@@ -13,8 +13,6 @@ from mapreduce.system.sharing.readonly_paths import how_to_read
 from p2p.extensions.shares.client.manifest import Delta
 from p2p.messages.shares import Entry
 
-__all__ = ["remedy_for_size", "warning_of_size"]
-
 LARGE_BYTES = 1 << 30
 FILE_BYTES = 10 << 10  # copying a file takes about as long as so many bytes more
 _GAIN = "so that only what they read is sent"

@@ -44,8 +44,6 @@ from p2p.extensions.shares.client.ledger import Ledger
 from p2p.extensions.shares.client.ring_share import RingShare
 from p2p.transport.keys import KeySet
 
-__all__ = ["LastingShare", "share_for"]
-
 MAX_RESTING = 4  # several rest only if pools were open at once
 
 

@@ -20,8 +20,6 @@ from p2p.extensions.shares.client.ledger import Ledger, Version
 from p2p.extensions.shares.client.rollback import Rollback
 from p2p.messages.shares import ABSENT, EMPTY, FOLDER, Author
 
-__all__ = ["LastRollback", "LostCalls"]
-
 
 class LostCalls:
     """The calls without an outcome. `finished_calls` says how many of each batch have one.

@@ -53,8 +53,6 @@ from itertools import pairwise
 from p2p.extensions.shares.client.attempts import Attempts
 from p2p.messages.shares import ABSENT, FOLDER, Author, Writer
 
-__all__ = ["Ledger", "Verdict", "Version"]
-
 MAX_HISTORY = 16  # for each path; a retry from an older base is a conflict
 
 _Work = int | tuple[str, int, int]  # a batch, or a job's stage and task

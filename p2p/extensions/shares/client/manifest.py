@@ -46,8 +46,6 @@ from p2p.extensions.shares.client.arrivals import travels_as_marker
 from p2p.extensions.shares.client.plain_files import PlainFiles
 from p2p.messages.shares import Entry, EntryKind
 
-__all__ = ["Delta", "Manifest", "PeersBlob"]
-
 # A small round travels in its entries, which saves the connections and round trips of an upload.
 MAX_INLINE_BYTES = 16 << 10
 MAX_HELD_INLINE_BYTES = 8 << 20  # entries are kept for peers that join

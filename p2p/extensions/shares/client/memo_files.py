@@ -15,8 +15,6 @@ from __future__ import annotations
 import os
 import re
 
-__all__ = ["is_memo_entry", "is_memo_source"]
-
 _SOURCE = "func_code.py"
 _ENTRY = re.compile(r"(.*)/[0-9a-f]{32}(/output\.pkl|/metadata\.json)?", re.DOTALL)
 

@@ -23,8 +23,6 @@ from p2p.client.user_files.named_paths import AnchoredPath, NamedPaths
 from p2p.client.user_files.writing import StagedFile, look_at
 from p2p.extensions.shares.client.arrivals import Arrival, Destination, location_for
 
-__all__ = ["ArrivedMoves"]
-
 
 class ArrivedMoves:
     """The moved files among the arrivals of one harvest."""

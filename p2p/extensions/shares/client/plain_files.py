@@ -25,8 +25,6 @@ from mapreduce.system.sharing.patterns import is_machines_own, is_usual_name, ma
 from p2p.client.trash.stores import is_in_trash
 from p2p.client.user_files.named_paths import NamedPaths
 
-__all__ = ["PlainFiles"]
-
 _NameTest = Callable[[str], bool]
 
 

@@ -58,7 +58,7 @@ from mapreduce.system.sharing.share_errors import Failures
 from membership.view import Status
 from p2p.client.blobs.planning import Blob
 from p2p.client.contact import Addresses
-from p2p.client.trash import Trash
+from p2p.client.trash.pool_trash import Trash
 from p2p.client.trash.takeover import take_over
 from p2p.client.user_files.named_paths import NamedPaths
 from p2p.errors import BlocksVanished, NoPeerReached, PeerError, RingFull
@@ -79,7 +79,6 @@ from p2p.transport.keys import KeySet
 if TYPE_CHECKING:
     from p2p.extensions.shares.client.readonly.readers import Readers
 
-__all__ = ["RingShare"]
 
 RETRIES = 4  # of a generation whose files change, or whose peers are lost, while it is sent
 # A busy pool's results and their readers keep changing files. No call is added meanwhile, so that ends.

@@ -28,8 +28,6 @@ from p2p.extensions.shares.client.arrivals import Destination
 from p2p.extensions.shares.client.ledger import Version
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["Rollback"]
-
 
 class Rollback:
     """Takes back the changes of some interrupted batches, whose calls the `retries` repeat."""

@@ -12,8 +12,6 @@ from __future__ import annotations
 
 from p2p.messages.shares import Entry
 
-__all__ = ["SentFiles"]
-
 MAX_REPLACED = 16  # for each path; an older version counts as written into
 _ADDED_ON_PEERS = 0o400
 

@@ -40,8 +40,6 @@ from p2p.extensions.shares.client.moves import ArrivedMoves
 from p2p.messages import shares as q
 from p2p.messages.shares import ABSENT, FOLDER
 
-__all__ = ["Storing"]
-
 
 class Storing:
     """Stores the harvests of the channel `site`, whose other end is called `peer` in messages."""

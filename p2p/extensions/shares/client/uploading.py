@@ -14,8 +14,6 @@ from p2p.client.contact import Addresses
 from p2p.client.sending.progress_lines import ProgressLines
 from p2p.transport.keys import KeySet
 
-__all__ = ["upload"]
-
 
 class _StoppableClient(BlobClient):
     def __init__(self, keys: KeySet, addresses: Addresses, stop: threading.Event) -> None:

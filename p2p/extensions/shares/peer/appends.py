@@ -27,11 +27,10 @@ from typing import BinaryIO
 
 from mapreduce.system.changes.growing_hash import GrowingHash
 from mapreduce.system.sharing.path_claims import Act
+from mapreduce.system.sharing.watcher import PathStatus
 from p2p.extensions.shares.peer.origins import authors_of, pieces_of
-from p2p.extensions.shares.peer.tree import PathStatus, Tree
+from p2p.extensions.shares.peer.tree import Tree
 from p2p.messages.shares import ABSENT, EMPTY, Origin, Tail, Writer
-
-__all__ = ["tail_of"]
 
 
 def tail_of(

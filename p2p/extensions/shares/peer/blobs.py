@@ -11,14 +11,14 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
+from mapreduce.system.sharing.watcher import PathStatus
 from p2p.blobs import consists_of
 from p2p.blocks import AFTER, AFTER_BYTES, BEFORE, RingPath, attempt_of, block_count
 from p2p.extensions.shares.peer.origins import digest_of
-from p2p.extensions.shares.peer.tree import PathStatus, Tree, has_same_content
+from p2p.extensions.shares.peer.tree import Tree, has_same_content
 from p2p.messages.shares import Entry
-from p2p.storage.segments import FILE_STAGE, WHOLE, whole_output
-
-__all__ = ["BlobSource", "SourceChanged"]
+from p2p.storage.entries import WHOLE
+from p2p.storage.segments import FILE_STAGE, whole_output
 
 
 class SourceChanged(Exception):

@@ -16,8 +16,6 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
-__all__ = ["Canary"]
-
 MAX_NAMES = 1_000  # most disks list by a hash of the name, so a few suffice
 
 

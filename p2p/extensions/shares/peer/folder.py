@@ -52,8 +52,6 @@ from p2p.storage.reserve import RESERVE_BYTES
 from p2p.storage.room import StoreFull
 from p2p.tasks.events import RunnerEvent
 
-__all__ = ["Folder", "FolderFailed", "relative_path"]
-
 MAX_PENDING_ENTRIES = 4_000_000
 MIN_POLL_S = 0.001
 MAX_POLL_S = 0.05

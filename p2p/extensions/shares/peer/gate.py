@@ -44,8 +44,6 @@ from typing import Generic, TypeVar
 
 from p2p.messages.shares import Writer
 
-__all__ = ["Gate", "Look"]
-
 Result = TypeVar("Result")
 
 

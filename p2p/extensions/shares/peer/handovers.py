@@ -46,8 +46,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
-__all__ = ["Handovers"]
-
 Answer = TypeVar("Answer")
 
 

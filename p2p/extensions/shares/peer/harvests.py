@@ -22,13 +22,12 @@ import os
 from collections.abc import Iterator
 from typing import BinaryIO
 
+from mapreduce.system.sharing.watcher import PathStatus
 from p2p.extensions.shares.peer.appends import tail_of
 from p2p.extensions.shares.peer.moves import Moves
 from p2p.extensions.shares.peer.origins import authors_of, digest_of, origin_of, pieces_of, unread_at_ns
-from p2p.extensions.shares.peer.tree import Change, KnownVersion, PathStatus, Tree, has_same_content
+from p2p.extensions.shares.peer.tree import Change, KnownVersion, Tree, has_same_content
 from p2p.messages import shares as s
-
-__all__ = ["MAX_NAMED", "Harvest"]
 
 PIECE_BYTES = 1 << 20
 MAX_MESSAGES_PER_STEP = 512

@@ -25,13 +25,13 @@ from p2p.errors import WireError
 from p2p.extensions.calls.peer.channel import Channel
 from p2p.extensions.calls.peer.obstacles import sendable
 from p2p.extensions.calls.peer.presence import AWAKE_S, expiry
-from p2p.extensions.shares.peer.folder import Folder, FolderFailed, relative_path
+from p2p.extensions.shares.peer.folder import Folder, relative_path
 from p2p.extensions.shares.peer.kept.folder_reuse import KeptFolder
 from p2p.extensions.shares.peer.kept.shelf import Key, Shelf, key_of
 from p2p.extensions.shares.peer.misplaced import Misplaced
 from p2p.extensions.shares.peer.places import Places
 from p2p.extensions.shares.peer.readonly.relay import Relay
-from p2p.extensions.shares.peer.tree import Tree
+from p2p.extensions.shares.peer.tree import FolderFailed, Tree
 from p2p.extensions.shares.peer.work import SharedWork
 from p2p.extensions.shares.peer.workers import ShareWorkers
 from p2p.files.blobs.extent_copies import ExtentCopies
@@ -42,8 +42,6 @@ from p2p.storage.job_files import JobFiles
 from p2p.tasks.events import RunnerEvent
 from p2p.tasks.runner import TaskRunner
 from p2p.transport.interface import Connection
-
-__all__ = ["ShareHost"]
 
 MAX_CHANNELS = 64  # each has a thread, and one of the user's 128 instances of inotify
 MAX_REASON_CHARS = 1_000

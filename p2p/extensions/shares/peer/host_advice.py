@@ -21,8 +21,6 @@ from mapreduce.system.sharing import mounting
 from mapreduce.system.sharing.worker_files import leads_into_share
 from p2p.extensions.shares.peer.host_links import topmost_missing
 
-__all__ = ["mount_obstacle", "remedy_for"]
-
 TRIAL_LIMIT_S = 30.0
 # The settings that forbid user namespaces: their name, the value that does, and one that does not.
 _SETTINGS = (

@@ -34,8 +34,6 @@ from mapreduce.system.durable import sync
 from mapreduce.system.sharing.paths import is_below
 from p2p.extensions.shares.peer.mount_point import mount_point, remove_left_mount_point
 
-__all__ = ["HostLinks", "topmost_missing", "undo_journal"]
-
 JOURNAL = "made-on-host"
 _WAIT_THEN_RUN = 'read -r _ || exec "$@"'
 

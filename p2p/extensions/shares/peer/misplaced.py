@@ -19,8 +19,6 @@ from mapreduce.system.sharing.worker_files import MOUNT_POINT, leads_into_share
 from p2p.extensions.shares.peer.places import Places
 from p2p.messages.shares import OpenFolder, PathMisplaced
 
-__all__ = ["Misplaced"]
-
 MAX_FOUND = 8
 
 

@@ -31,8 +31,6 @@ from typing import BinaryIO
 
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 
-__all__ = ["mount_point", "remove_left_mount_point"]
-
 MAX_TRIES = 8
 
 

@@ -15,9 +15,8 @@ from collections.abc import Iterator, Mapping
 
 from mapreduce.system.sharing.path_claims import Act
 from mapreduce.system.sharing.paths import is_bytecode, with_parents
-from p2p.extensions.shares.peer.tree import Change, KnownVersion, PathStatus, Tree, has_same_content
-
-__all__ = ["Moves"]
+from mapreduce.system.sharing.watcher import PathStatus
+from p2p.extensions.shares.peer.tree import Change, KnownVersion, Tree, has_same_content
 
 
 class Moves:

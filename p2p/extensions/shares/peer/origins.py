@@ -33,10 +33,9 @@ from typing import BinaryIO
 
 from mapreduce.system.sharing.command_files import NO_FILE, stamp_of
 from mapreduce.system.sharing.path_claims import Act, Claim
-from p2p.extensions.shares.peer.tree import KnownVersion, PathStatus, Tree
+from mapreduce.system.sharing.watcher import PathStatus
+from p2p.extensions.shares.peer.tree import KnownVersion, Tree
 from p2p.messages.shares import Author, Origin, Writer
-
-__all__ = ["authors_of", "digest_of", "origin_of", "pieces_of", "unread_at_ns"]
 
 MAX_AUTHORS = 1_024
 PIECE_BYTES = 1 << 20

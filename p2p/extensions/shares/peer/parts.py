@@ -9,8 +9,6 @@ from p2p.extensions.shares.peer.readonly.relay import Relay
 from p2p.extensions.shares.peer.work import SharedWork
 from p2p.peer.parts import EngineParts
 
-__all__ = ["ShareParts"]
-
 
 class ShareParts:
     """The parts, which add themselves to the engine's hooks and to what wakes the loop."""

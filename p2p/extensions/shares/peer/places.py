@@ -34,8 +34,6 @@ from p2p.extensions.shares.peer.host_advice import mount_obstacle, remedy_for
 from p2p.extensions.shares.peer.host_links import HostLinks, topmost_missing
 from p2p.messages.shares import Landmark, OpenFolder
 
-__all__ = ["Places"]
-
 
 class Places:
     """The places of one working folder, and their links on the host. `release` may come from any thread.

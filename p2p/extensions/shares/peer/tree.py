@@ -31,8 +31,6 @@ from p2p.extensions.shares.peer.places import Places
 from p2p.messages.shares import ABSENT, FOLDER, Entry, EntryKind, Link, Writer
 from p2p.storage.work_folders import remove_folder
 
-__all__ = ["Change", "FolderFailed", "KnownVersion", "PathStatus", "Seen", "Tree", "has_same_content"]
-
 
 class FolderFailed(Exception):
     """The folder cannot go on, and its channel must close."""

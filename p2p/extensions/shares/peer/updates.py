@@ -26,20 +26,11 @@ from msgspec import structs
 from mapreduce.system.changes.writers import is_open_for_writing
 from mapreduce.system.sharing.announcements import Announcements
 from mapreduce.system.sharing.copying import overwrite
+from mapreduce.system.sharing.watcher import PathStatus
 from mapreduce.system.whole_files import create_private
 from p2p.extensions.shares.peer.origins import unread_at_ns
-from p2p.extensions.shares.peer.tree import (
-    Change,
-    FolderFailed,
-    KnownVersion,
-    PathStatus,
-    Seen,
-    Tree,
-    has_same_content,
-)
+from p2p.extensions.shares.peer.tree import Change, FolderFailed, KnownVersion, Seen, Tree, has_same_content
 from p2p.messages.shares import ABSENT, FOLDER, Entry, EntryKind, Generation, Writer
-
-__all__ = ["Update"]
 
 
 class Update:

@@ -29,7 +29,7 @@ from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import JobPlan
 from mapreduce.tasks.common.orders import CallReport, ScriptAnswer, ScriptQuestion
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.part import JobPart
 from p2p.extensions.shares.peer.folder import Folder
 from p2p.extensions.shares.peer.handovers import Handovers
@@ -38,8 +38,6 @@ from p2p.messages.shares import Writer, WriterLost
 from p2p.storage.job_files import JobFiles
 from p2p.tasks import events as t
 from p2p.tasks.runner import TaskRunner
-
-__all__ = ["SharedWork"]
 
 LINK_WAIT_S = 10.0
 MAX_HELD_BYTES = 64 << 20  # of one folder's reports; beyond that its processes are not read

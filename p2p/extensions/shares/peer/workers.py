@@ -12,8 +12,6 @@ from mapreduce.tasks.common.killing import is_exiting
 from mapreduce.tasks.parent.child_process import Child
 from p2p.tasks.runner import TaskRunner
 
-__all__ = ["ShareWorkers"]
-
 
 class ShareWorkers:
     """The children of one share."""

@@ -9,9 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mapreduce.engines.protocol.claims import CAPACITY_FACTOR, homes
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_types import RingPeer, key_position
-from membership.view import NodeId
 
 rings = st.dictionaries(st.integers(0, 99), st.sampled_from([0.25, 1.0, 3.0]), min_size=1, max_size=8).map(
     lambda weights: Ring.of([RingPeer(NodeId(f"peer-{n}"), weight) for n, weight in weights.items()])

@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol import effects as e
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import error_named
 from membership.features import LEVEL
 from tests.mapreduce.fake_swarm import FakeSwarm, plan

@@ -7,7 +7,7 @@ import pytest
 
 from mapreduce.engines.local.stage import LocalStage
 from mapreduce.engines.protocol.failure_streaks import HOLD_S, UNKNOWN_TURNS_S, FailureStreak
-from mapreduce.engines.protocol.record import Failure, JobStatus
+from mapreduce.engines.protocol.outcome import Failure, JobStatus
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.fragments import Restart
 from mapreduce.plan import Split

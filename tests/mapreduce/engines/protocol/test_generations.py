@@ -15,11 +15,12 @@ from mapreduce.engines.protocol.generations import (
     restarted,
 )
 from mapreduce.engines.protocol.messages import ATTEMPTS_PER_BALLOT
-from mapreduce.engines.protocol.record import EventRecord, JobStatus, born, with_lock_members
+from mapreduce.engines.protocol.outcome import EventRecord, JobStatus
+from mapreduce.engines.protocol.record import born, with_lock_members
+from membership.bounds import NodeId
 from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.locks import TOKENS_PER_BALLOT, amend, first_table, locks_in
 from membership.consensus.register import Record
-from membership.view import NodeId
 
 KEEPERS = (AcceptorId(NodeId("a"), "00"),)
 EVENT = EventRecord(at_s=2.0, kind="restart", text="restarted")

@@ -5,9 +5,9 @@ from random import Random
 
 import pytest
 
-from mapreduce.engines.protocol.held_rows import IN_OUTAGE, NOTHING_WORKS, HeldRows
+from mapreduce.engines.protocol.held_rows import IN_OUTAGE, HeldRows
 from mapreduce.engines.protocol.task_pool import TaskPool
-from mapreduce.fallback_counts import REUSED_PREFIX, counter_names
+from mapreduce.fallback_counts import NOTHING_WORKS, REUSED_PREFIX, counter_names
 from mapreduce.fragments import (
     MAX_FINISHED_BYTES,
     OUTAGE_ATTEMPTS,

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.lock_protocol import (
+    MAX_CLAIMS,
     AmendLocks,
     HasLocks,
     HeldLock,
@@ -24,10 +25,11 @@ from mapreduce.engines.protocol.lock_protocol import (
     lock_key_of,
 )
 from mapreduce.engines.ring.leader.lock_manager import LockManager
-from mapreduce.engines.ring.worker.lock_claims import MAX_CLAIMS, ClaimsEffect, LockClaims
+from mapreduce.engines.ring.worker.lock_claims import ClaimsEffect, LockClaims
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.locks import Lock, LockTable, amend, locks_in
-from membership.consensus.register import AcceptorId, Record
-from membership.view import NodeId
+from membership.consensus.register import Record
 
 JOB = "0" * 32
 A, B = NodeId("a"), NodeId("b")

@@ -9,7 +9,8 @@ from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.change_kinds import Redo
 from mapreduce.engines.protocol.changes import changed
-from mapreduce.engines.protocol.record import StageKind, StageRecord, Winner, born
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import StageRecord, Winner, born
 from mapreduce.engines.protocol.stages import StageGraph
 from tests.mapreduce.fake_swarm import FakeSwarm, output_of, plan, plan_with, step
 

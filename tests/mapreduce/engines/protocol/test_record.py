@@ -26,17 +26,9 @@ from mapreduce.engines.protocol.change_kinds import (
 )
 from mapreduce.engines.protocol.changes import MAX_LOG_CHARS, MAX_ROUTINE_EVENTS, apply, changed
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import (
-    MAX_EVENTS,
-    EventRecord,
-    Failure,
-    JobRecord,
-    JobStatus,
-    StageKind,
-    StageTallies,
-    born,
-)
-from membership.view import NodeId
+from mapreduce.engines.protocol.outcome import EventRecord, Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.record import MAX_EVENTS, JobRecord, StageTallies, born
+from membership.bounds import NodeId
 from p2p.errors import MalformedFrame
 from p2p.messages.leader_worker import MAX_RECORD_BYTES, pack_record, unpack_head, unpack_record
 

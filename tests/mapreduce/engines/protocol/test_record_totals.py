@@ -18,7 +18,7 @@ from mapreduce.engines.protocol.change_kinds import (
     OpenStage,
 )
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import EventRecord, Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import EventRecord, Failure, JobStatus, StageKind
 from tests.mapreduce.engines.protocol.test_record import REDUCES, A, B, C, led, maps, then
 
 

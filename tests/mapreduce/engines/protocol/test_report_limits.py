@@ -23,9 +23,10 @@ from mapreduce.engines.protocol.report_limits import (
 from mapreduce.engines.ring.worker.claiming import Claiming
 from mapreduce.engines.ring.worker.held import HeldAttempts
 from mapreduce.engines.ring.worker.reports import inventory_parts
-from mapreduce.packing.specs.spec import MAX_TASKS, PackedColumn
+from mapreduce.packing.specs.spec import PackedColumn
+from mapreduce.plan import MAX_TASKS
 from mapreduce.records.values.columns import pack_column
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages.leader_worker import JOB_KINDS
 from p2p.messages.pages import MAX_MESSAGE_BYTES
 from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat

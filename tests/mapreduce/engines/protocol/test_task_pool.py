@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mapreduce.engines.protocol.task_pool import TaskPool, TaskState
-from membership.view import NodeId
+from membership.bounds import NodeId
 
 A, B = NodeId("a"), NodeId("b")
 

@@ -22,7 +22,8 @@ from urllib.error import HTTPError
 import pytest
 import ringreduce as rr
 
-from mapreduce.extensions.calls.large_values import LARGE_BYTES, LargeValues
+from mapreduce.extensions.calls.large_values import LargeValues
+from mapreduce.extensions.calls.pickle_pieces import LARGE_BYTES
 from mapreduce.extensions.calls.programs import Packer
 from mapreduce.planned import Keep
 

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from mapreduce.extensions.calls import job_sites
+from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.direct.sites import Aborted, Ended
 from mapreduce.extensions.calls.large_values import LargeValues
-from mapreduce.extensions.calls.programs import Pickled
 from mapreduce.interfaces.jobs import Job
 from mapreduce.planned import PlannedStep
 

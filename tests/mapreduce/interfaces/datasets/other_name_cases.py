@@ -13,8 +13,6 @@ from typing import Any, NamedTuple
 
 from pyarrow import table as arrow_table
 
-__all__ = ["CASES", "AnyOrder", "Case"]
-
 
 class AnyOrder(list[Any]):
     """Rows whose order the other engine leaves open."""

@@ -9,8 +9,8 @@ from unittest.mock import patch
 import pytest
 import ringreduce as rr
 
+from mapreduce.engines.kept.changed_rows import RowChange
 from mapreduce.interfaces.datasets.logical import row_changes
-from mapreduce.interfaces.datasets.logical.row_changes import RowChange
 from mapreduce.tasks.caching import notes
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, paid
 

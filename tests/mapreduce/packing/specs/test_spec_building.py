@@ -11,7 +11,8 @@ import mapreduce.packing.specs.spec
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.specs.bundling import bundle
-from mapreduce.packing.specs.spec_building import SubmitOptions, spec_of
+from mapreduce.packing.specs.options import SubmitOptions
+from mapreduce.packing.specs.spec_building import spec_of
 from mapreduce.packing.user_code.code import name_of
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.records.inputs.split_planning import expand

@@ -10,7 +10,8 @@ from msgspec import structs
 
 from mapreduce import Job, Step, Text, identity, task
 from mapreduce.engines.local import job_run
-from mapreduce.engines.protocol.record import StageKind, StageRecord, Winner
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import StageRecord, Winner
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader.openings import warnings_of
 from mapreduce.errors import UsageError

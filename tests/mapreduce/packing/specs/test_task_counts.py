@@ -11,11 +11,12 @@ from mapreduce import Job, Step, identity
 from mapreduce.engines.protocol.change_kinds import Commit, CommitTasks, OpenStage
 from mapreduce.engines.protocol.changes import changed
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import StageKind, StageUses
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import StageUses
 from mapreduce.engines.protocol.report_limits import reportable_cuts
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.plan import MAX_TASKS
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.engines.protocol.test_record import led
 from tests.mapreduce.packing.specs.test_split_growth import GIB, files, finished, keyed, plan_of
 

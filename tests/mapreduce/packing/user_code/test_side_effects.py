@@ -11,7 +11,8 @@ import pytest
 
 from mapreduce.instances import Constructor
 from mapreduce.interfaces.datasets.functions import Call
-from mapreduce.packing.user_code.state.side_effects import MAX_ITEMS, Effects, effects_of
+from mapreduce.packing.user_code.state.known_effects import Effects
+from mapreduce.packing.user_code.state.side_effects import MAX_ITEMS, effects_of
 
 WITHOUT = [
     ("", "return row.replace('a', 'w').split()"),

@@ -15,7 +15,8 @@ from hypothesis import strategies as st
 
 from mapreduce.records import compiled
 from mapreduce.records.shuffle.groups import Groups, Pile
-from mapreduce.records.values.keeping import ATOMS, keep_under
+from mapreduce.records.values.keeping import keep_under
+from mapreduce.records.values.kinds import ATOMS
 from tools.checks.core import fuzzing
 from tools.checks.core.data import Word
 

@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from mapreduce.records.inputs.split_planning import expand
-from p2p.client.files import FileUnknown
+from p2p.client.file_lookups import FileUnknown
 from p2p.client.sending.inputs import expand_ring
 
 NAMES = ["logs/2020-01/2020-a", "logs/2020-01/__pycache__/x", "logs/2020-01/b", "logs/2020-03", "logs/2021/c"]

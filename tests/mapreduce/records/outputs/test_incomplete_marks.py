@@ -17,7 +17,8 @@ from mapreduce.errors import InputError, OutputError
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.partial_output import replace_files
-from p2p.client.storing.local_files import fetch_below, whole_file
+from p2p.client.storing.fetched_files import whole_file
+from p2p.client.storing.local_files import fetch_below
 from tools.checks.power_cuts import before_each_step
 
 NAMES = ("day=1/part-00000", "day=1/part-00001", "day=2/part-00000")

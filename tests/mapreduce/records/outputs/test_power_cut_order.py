@@ -22,7 +22,8 @@ from mapreduce.records.outputs.named_files import NamedFiles
 from mapreduce.system import durable
 from mapreduce.system.work_directory import WorkDirectory
 from p2p.client.storing import fetched_files
-from p2p.client.storing.local_files import fetch_below, whole_file
+from p2p.client.storing.fetched_files import whole_file
+from p2p.client.storing.local_files import fetch_below
 from tools.checks.power_cuts import WAYS, Way, before_each_step
 
 

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 import pytest
 
 from mapreduce.errors import JobDefinitionError
+from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.direct.sites import (
     Aborted,
     Died,
@@ -22,9 +23,9 @@ from mapreduce.extensions.calls.direct.sites import (
     SiteReady,
 )
 from mapreduce.extensions.calls.large_values import LargeValue
-from mapreduce.extensions.calls.programs import Pickled
 from mapreduce.interfaces.sessions.session import session
-from membership.view import Member, NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Member, Status
 from p2p.extensions.calls.client.batches import MAX_LOSSES_IN_A_ROW, Batches
 from p2p.extensions.calls.client.links import QUIET_S, SILENT_S, SUSPECT_S, Links
 from p2p.extensions.calls.client.originals import CarriedOriginals

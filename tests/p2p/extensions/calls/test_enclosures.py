@@ -16,9 +16,10 @@ from itertools import count
 
 import pytest
 
-from mapreduce.extensions.calls.large_values import LARGE_BYTES, LargeValue, LargeValues
-from mapreduce.extensions.calls.pickle_pieces import PieceWriter, unpickler_of
-from mapreduce.extensions.calls.programs import Packer, Pickled, Series
+from mapreduce.extensions.calls.call_writer import Pickled
+from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
+from mapreduce.extensions.calls.pickle_pieces import LARGE_BYTES, PieceWriter, unpickler_of
+from mapreduce.extensions.calls.programs import Packer, Series
 from p2p.extensions.calls.client.enclosures import (
     FIRST_STORED,
     MAX_BATCH_BYTES,

@@ -8,8 +8,7 @@ from unittest.mock import ANY
 
 import pytest
 
-from mapreduce.engines.protocol.outcome import FailureKind, JobStatus
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, JobStatus
 from mapreduce.packing.specs.spec import SideInput
 from membership.features import said_of_us
 from p2p.blocks import RingPath

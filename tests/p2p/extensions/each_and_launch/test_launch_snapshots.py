@@ -18,7 +18,8 @@ from msgspec.structs import replace
 
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.system.whole_files import entries_below
-from p2p.client.files import FileClient, FileLost
+from p2p.client.file_reading import FileLost
+from p2p.client.files import FileClient
 from p2p.errors import NoPeerReached
 from p2p.extensions.each_and_launch.client import snapshots
 from p2p.extensions.each_and_launch.client.fetching import files_of, let_expire, pinned

@@ -22,7 +22,7 @@ from p2p.files.catalogue import Catalogue
 from p2p.files.saved_files import saved_bytes
 from p2p.messages.entries import Entry
 from p2p.transport.keys import Token, generate
-from p2p.transport.zmq_transport import new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
 
 
 @pytest.fixture(autouse=True)

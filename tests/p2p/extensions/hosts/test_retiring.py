@@ -10,7 +10,8 @@ from types import SimpleNamespace
 import pytest
 
 from mapreduce.engines.protocol.outcome import JobStatus
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.client.local_peers import LocalPeers
 from p2p.errors import PeerError
 from p2p.extensions.hosts import retiring

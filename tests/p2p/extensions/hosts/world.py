@@ -10,8 +10,9 @@ from typing import Any
 
 from click.testing import CliRunner, Result
 
+from membership.bounds import NodeId
 from membership.features import LEVEL
-from membership.view import Member, NodeId, Status
+from membership.view import Member, Status
 from p2p.cli import cli
 from p2p.extensions.hosts.login import HostFailed, NoPython
 from p2p.jobs.knowledge import MAX_ROWS

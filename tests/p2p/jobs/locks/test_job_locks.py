@@ -11,10 +11,12 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.lock_protocol import LockClaim, WantLocks
 from mapreduce.engines.protocol.record import born, with_lock_members
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
-from membership.view import NodeId
-from p2p.jobs.locks import HEAL_PAUSE_S, LOCK_KEY, JobLocks
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, GroupPlace, Record
+from p2p.jobs.locks import HEAL_PAUSE_S, JobLocks
+from p2p.messages.keys import LOCK_KEY
 
 JOB = "0" * 32
 MEMBERS = tuple(AcceptorId(NodeId(name), "00" * 8) for name in ("a", "b", "c"))

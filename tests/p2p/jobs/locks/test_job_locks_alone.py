@@ -13,11 +13,13 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.lock_protocol import HasLocks, HeldLock, LockClaim, WantLocks
 from mapreduce.engines.protocol.record import JobRecord, born, with_lock_members
 from mapreduce.engines.ring.replicas.placement import DRAINING
+from membership.bounds import NodeId
 from membership.consensus import effects as reg
+from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.locks import locks_in
-from membership.consensus.register import NO_BALLOT, AcceptorId, Fence, Group, GroupPlace, Record
+from membership.consensus.register import NO_BALLOT, Fence, Group, GroupPlace, Record
 from membership.errors import UnknownRegister
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
 from p2p.jobs.locks import HEAL_PAUSE_S, JobLocks
 from p2p.messages.keys import DISK_META, LOCK_KEY
 from p2p.messages.leader_worker import pack_record

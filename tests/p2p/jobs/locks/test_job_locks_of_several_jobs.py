@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.record import born, with_lock_members
 from membership.consensus import effects as reg
 from membership.consensus.register import Group, GroupPlace
-from p2p.jobs.locks import HEAL_PAUSE_S, LOCK_KEY
+from p2p.jobs.locks import HEAL_PAUSE_S
+from p2p.messages.keys import LOCK_KEY
 from tests.p2p.jobs.locks.test_job_locks import MEMBERS, FakeDesk, locks_on
 
 JOBS = tuple(f"{number}" * 32 for number in range(3))

@@ -10,8 +10,7 @@ import pytest
 
 from mapreduce.packing.specs.spec import JobCode, JobSpec
 from membership.consensus.locks import TOKENS_PER_BALLOT, locks_in
-from p2p.jobs.locks import LOCK_KEY
-from p2p.messages.keys import SPEC_ATTEMPT
+from p2p.messages.keys import LOCK_KEY, SPEC_ATTEMPT
 from p2p.messages.restarts import JobRestarted, RestartJob
 from p2p.messages.specs import pack_spec, spec_digest
 from p2p.storage.segments import SPEC_STAGE

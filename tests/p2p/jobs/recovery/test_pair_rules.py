@@ -12,13 +12,16 @@ from msgspec.structs import replace
 
 from mapreduce import Job, Step
 from mapreduce.engines.protocol.generations import LEAST_LEAP, is_another_generation
-from mapreduce.engines.protocol.record import JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
 from mapreduce.engines.ring.replicas.placement import FULL, KEEPS_RECORDS
 from mapreduce.packing.specs.spec import JobCode
 from mapreduce.packing.specs.spec_building import spec_of
-from membership.consensus.register import AcceptorId, Group, GroupPlace, Record
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Group, GroupPlace, Record
 from membership.features import said_of_us
-from membership.view import Member, NodeId, Status, View
+from membership.view import Member, Status, View
 from p2p.jobs.groups import first_group, next_members, shortfall
 from p2p.jobs.recovery.pair_rules import (
     REPLACED,

@@ -11,11 +11,12 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.lock_protocol import LockClaim, WantLocks
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, StageKind, StageRecord, Winner
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner
 from mapreduce.packing.specs.spec import JobCode, JobSpec
+from membership.bounds import NodeId
 from membership.consensus.register import Group, GroupPlace, Record
 from membership.features import said_of_us
-from membership.view import NodeId
 from p2p.jobs.recovery.pair_rules import REPLACED, Standing
 from p2p.messages import jobs as q
 from p2p.messages.files import ForgetAbsent

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Group, Record
-from membership.view import NodeId
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import NO_BALLOT, Ballot, Group, Record
 from p2p.jobs.recovery.restart_votes import Left, Refusal, VoteIs, find
 
 JOB = "0" * 32

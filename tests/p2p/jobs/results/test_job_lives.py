@@ -10,16 +10,16 @@ from msgspec.structs import replace
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import DropJob
 from mapreduce.engines.protocol.messages import AskFate, Beat, Dissolve, Grant, GrantItem
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
-from membership.view import Member, NodeId
+from membership.bounds import NodeId
+from membership.view import Member
 from p2p.core import table as job_table
 from p2p.core.service import Say
-from p2p.jobs.locks import LOCK_KEY
 from p2p.jobs.results.lifetimes import LISTENS_S
 from p2p.jobs.submitting.vetting import UNBORN_S
 from p2p.messages import inquiries as iq
-from p2p.messages.keys import JOB_KEY
+from p2p.messages.keys import JOB_KEY, LOCK_KEY
 from p2p.messages.specs import spec_digest
 from p2p.storage.votes import VoteStore
 from tests.mapreduce.engines.ring.worker.test_worker import offer_of

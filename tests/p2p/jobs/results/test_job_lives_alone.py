@@ -11,11 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.effects import DropJob
-from mapreduce.engines.protocol.record import JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
 from mapreduce.packing.specs.spec import MAX_TTL_S
-from membership.consensus.acceptor import Vote
-from membership.consensus.register import NO_BALLOT, AcceptorId, Ballot, Record
-from membership.view import NodeId
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import NO_BALLOT, Ballot, Record
+from membership.consensus.vote_format import Vote
 from p2p.core.part import JobPart
 from p2p.core.table import JobTable
 from p2p.jobs.results.leases import LEASE_STAGE

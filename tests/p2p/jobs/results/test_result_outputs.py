@@ -5,7 +5,7 @@ from __future__ import annotations
 from types import SimpleNamespace as Fake
 from typing import Any
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.packing.specs.spec import RingOutput
 from membership.view import View
 from p2p.files.catalogue import Catalogue

@@ -9,7 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.generations import LEAST_LEAP
-from mapreduce.engines.protocol.record import JobRecord, JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord, born
 from p2p.jobs.results import result_records
 from p2p.jobs.results.result_records import ResultRecords
 from p2p.messages.keys import SPEC_ATTEMPT

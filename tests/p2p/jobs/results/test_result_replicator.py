@@ -13,14 +13,16 @@ import xxhash
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.effects import DropJob
-from mapreduce.engines.protocol.record import JobStatus, StageKind, StageRecord, Winner, born
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
+from mapreduce.engines.protocol.record import StageRecord, Winner, born
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, StepPlan
-from membership.consensus.acceptor import Vote, encode_vote
-from membership.consensus.register import AcceptorId, Ballot, Record
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
+from membership.consensus.register import Ballot, Record
+from membership.consensus.vote_format import Vote, encode_vote
 from membership.features import LEVEL
 from membership.ring import Ring
-from membership.view import NodeId
 from p2p.jobs.results.check_orders import ORDER_AGAIN_S
 from p2p.jobs.results.result_replicator import ResultReplicator
 from p2p.messages import jobs as q

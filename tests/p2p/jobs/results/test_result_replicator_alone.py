@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.generations import LEAST_LEAP
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.jobs.results import check_orders, result_checks, result_replicator
 from p2p.jobs.results.check_orders import ORDER_AGAIN_S
 from p2p.jobs.results.check_schedule import MAX_TRIES, RETRY_S, SETTLE_S

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.jobs.results.check_schedule import REST_S, SETTLE_S
 from p2p.jobs.results.result_checks import ANSWER_LIMIT_S
 from p2p.jobs.results.result_peers import part_key

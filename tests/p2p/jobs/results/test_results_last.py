@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from p2p.messages import jobs as q
 from p2p.messages.restarts import RestartJob
 from tests.p2p.jobs.results.test_result_replicator import GROUP, JOB, PARTS, Ended

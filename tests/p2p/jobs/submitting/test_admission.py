@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import JobStatus, born
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import born
 from mapreduce.packing.specs.spec import InputSplit, JobCode, JobPlan, JobSpec, RingCache, StepPlan
 from membership.consensus.register import Record
 from membership.features import LEVEL

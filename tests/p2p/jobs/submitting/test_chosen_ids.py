@@ -5,9 +5,10 @@ from __future__ import annotations
 import pytest
 
 from mapreduce.engines.protocol.generations import MAX_GENERATION, is_another_generation
-from membership.consensus.register import AcceptorId
+from membership.bounds import NodeId
+from membership.consensus.acceptor_id import AcceptorId
 from membership.features import said_of_us
-from membership.view import Member, NodeId, Status, View
+from membership.view import Member, Status, View
 from p2p.jobs.submitting.chosen_ids import Beginning, Known, beginning, refusal
 from p2p.messages.keys import ALONE_META
 

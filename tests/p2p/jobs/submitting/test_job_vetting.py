@@ -9,7 +9,7 @@ import pytest
 
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
 from mapreduce.tasks.common.orders import TaskError
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.blocks import RING
 from p2p.jobs.submitting.vetting import _local_inputs
 from p2p.messages.inquiries import Vetted

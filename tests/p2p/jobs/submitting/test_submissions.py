@@ -7,9 +7,11 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.ring.replicas.placement import FAILING
-from membership.view import Member, NodeId, View
-from p2p.jobs.submitting.submissions import VET_LIMIT_S, OpenSubmissions
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
+from membership.bounds import NodeId
+from membership.view import Member, View
+from p2p.jobs.submitting.submissions import OpenSubmissions
+from p2p.jobs.submitting.vetting import VET_LIMIT_S
 from p2p.messages.inquiries import Vetted
 from p2p.messages.keys import DISK_META
 from p2p.reasons import SubmitReason

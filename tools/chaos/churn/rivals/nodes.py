@@ -25,8 +25,6 @@ from tools.chaos.chaos_peer import PeerWouldNotStart
 from tools.chaos.churn.runs import Loss, Run
 from tools.checks.engines.clusters import HOST, free_port
 
-__all__ = ["PACKAGES", "Rival", "run_on_rival"]
-
 PACKAGES = {"dask": "distributed", "ray": "ray", "spark": "pyspark"}
 START_LIMIT_S = 240.0
 NODE_VARIABLE = "CHURN_NODE"

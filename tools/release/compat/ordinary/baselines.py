@@ -18,8 +18,6 @@ from tools.release.compat.ordinary.programs import Program
 from tools.release.compat.releases import export
 from tools.release.environments import environment
 
-__all__ = ["Baseline", "release_of"]
-
 _LIBRARIES = ("pandas", "pyarrow")  # the `test` extra has them, and importing them costs CPU time
 
 

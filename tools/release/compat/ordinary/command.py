@@ -17,8 +17,6 @@ from tools.release.compat.ordinary.measuring import measure
 from tools.release.compat.ordinary.programs import PROGRAMS, Program
 from tools.release.compat.releases import PREVIOUS
 
-__all__ = ["add_options", "run"]
-
 
 def add_options(parser: argparse.ArgumentParser) -> None:
     """Add the command's arguments."""

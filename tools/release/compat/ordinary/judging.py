@@ -10,8 +10,6 @@ from dataclasses import dataclass
 
 from tools.release.compat.ordinary.programs import Program
 
-__all__ = ["Figures", "complaints"]
-
 MAX_TIME_RATIO = 1.5
 IGNORED_S = 0.5
 MAX_CALLS_RATIO = 1.1

@@ -17,8 +17,6 @@ from threading import Lock
 
 from tools.release.environments import run
 
-__all__ = ["with_libraries"]
-
 _LIBRARIES = ("datasketch", "httpx", "pandas", "requests", "scikit-learn", "tqdm")
 _installing = Lock()
 

@@ -15,8 +15,6 @@ from tools.release.compat.ordinary.judging import Figures
 from tools.release.compat.ordinary.libraries import with_libraries
 from tools.release.compat.ordinary.programs import Program, harness
 
-__all__ = ["measure", "sources_of", "variables"]
-
 
 def sources_of(program: Program) -> dict[str, str]:
     """Return the files that a program needs, by name. They import nothing from this repository."""

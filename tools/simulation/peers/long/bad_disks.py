@@ -23,8 +23,6 @@ from tools.simulation.peers.long.users import LINE_BYTES, LINES, TASKS, Users
 from tools.simulation.peers.machines import TOKEN, Machine
 from tools.simulation.peers.world import Violation
 
-__all__ = ["damage", "dead_disk", "read_errors"]
-
 NOTICED_WITHIN_S = 60.0
 CHECK_EVERY_S = 4.0
 DELETED_AFTER_S = 6.0  # in place of the minutes for which peers keep what seems needless

@@ -12,8 +12,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINE_BYTES, LINES, TASKS, Users
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["churn", "leadership"]
-
 EVERY_S = 8.0
 LOSSES = 5
 TASK_S = 2.5

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from math import inf
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.worker import extra_slots
 from p2p.jobs.recovery.pair_rules import REPLACED
 from tools.simulation.peers.kinds import Fault
@@ -13,8 +13,6 @@ from tools.simulation.peers.long.pairs import check_lock
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINE_BYTES, TASKS, JobCall, Users
 from tools.simulation.peers.machines import Machine
-
-__all__ = ["holder", "keepers", "killer", "same_id", "triple", "waiting"]
 
 ID = "0123456789abcdef" * 2
 NOTICED_S = 45.0  # until each side of a cut has declared the other dead

@@ -12,7 +12,7 @@ from typing import Any
 
 import ringreduce as rr
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.packing.specs import configuring
 from p2p.client.storing import many_files
 from p2p.client.swarm import Swarm
@@ -21,8 +21,6 @@ from tools.simulation.peers.long.loops import packed
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users
 from tools.simulation.peers.machines import PORT, TOKEN
-
-__all__ = ["disaster", "rival"]
 
 TASKS = 16
 TASK_S = 2.0

@@ -33,8 +33,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINE_BYTES, LINES, Users
 from tools.simulation.peers.machines import TOKEN
 
-__all__ = ["launched_script"]
-
 LAUNCH_ID = "1a" * 16
 LOSSES = 2
 ACTIONS_A_LIFE = 2

@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from mapreduce import Job, identity
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.packing.user_code.code import Code
 from p2p.client.swarm import Swarm
 from tools.simulation.peers.kernel import Process
@@ -22,8 +22,6 @@ from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users, file_client
 from tools.simulation.peers.machines import TOKEN
-
-__all__ = ["links"]
 
 LINE_BYTES = 16 << 10
 BLOCK_BYTES = 256 << 10

@@ -20,8 +20,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINES, Users
 from tools.simulation.peers.machines import TOKEN
 
-__all__ = ["loop", "packed", "resumed"]
-
 ROUNDS = 4
 ROWS = 10  # for each line
 

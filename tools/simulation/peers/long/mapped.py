@@ -33,8 +33,6 @@ from tools.simulation.peers.long.ring import HEALING_S, Ring
 from tools.simulation.peers.long.users import CALL_LIMIT_S, Users
 from tools.simulation.peers.machines import TOKEN
 
-__all__ = ["EVENTS", "mapped"]
-
 EVENTS = ("takeover", "reboots", "two losses", "later step", "detached reader", "late reader", "drain")
 BLOCK_BYTES = 80 << 10
 LINE_BYTES = (30_000, 30_000, 60_000, 60_000, 300_000)  # the longest spans several splits

@@ -21,8 +21,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users, file_client
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["FOLDER", "LOOSE", "PACKED", "MarkedFiles"]
-
 FOLDER = "marked/"
 LOOSE = tuple(f"{FOLDER}loose-{number}" for number in range(3))
 PACKED = tuple(f"{FOLDER}packed-{number}" for number in range(4))

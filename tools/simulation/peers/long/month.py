@@ -33,8 +33,6 @@ from tools.simulation.peers.long.users import LINE_BYTES, LINES, Users, file_cli
 from tools.simulation.peers.machines import TOKEN
 from tools.simulation.peers.promises import Item
 
-__all__ = ["month", "whole_month"]
-
 DAYS = 29  # and the day of the founding
 HOUR_S = 3_600.0
 BLOCK_BYTES = 8 << 10

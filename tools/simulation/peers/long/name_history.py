@@ -21,8 +21,6 @@ from math import inf
 
 from tools.simulation.peers.clients import Done
 
-__all__ = ["Read", "Write", "problems"]
-
 CLOCK_SLACK_S = 5.0
 
 

@@ -16,8 +16,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import Users, content, file_client
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["absence", "behind", "conflict", "directory", "outage", "repeat", "traffic"]
-
 LOGS = tuple(f"logs/{number}" for number in range(6))
 
 

@@ -35,8 +35,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import TASKS, TTL_S, Users, add_up, copy_line, file_client, lines_of
 from tools.simulation.peers.machines import TOKEN, Machine
 
-__all__ = ["Outputs", "output_apart", "output_kept", "output_twice"]
-
 WRITTEN_WITHIN_S = 150.0
 
 

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 from math import inf
 
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINE_BYTES, TASKS, JobCall, Users
-
-__all__ = ["apart", "check_lock", "minority", "pair", "pair_lock"]
 
 GATE = 2
 

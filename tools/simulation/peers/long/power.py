@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from mapreduce import Job, Step
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from membership.swim.swim import Swim
 from p2p.client.sending import submission
@@ -35,8 +35,6 @@ from tools.simulation.peers.long.users import (
     lines_of,
 )
 from tools.simulation.peers.machines import TOKEN, Machine
-
-__all__ = ["UPLOAD", "PowerCut", "power", "upload_local_files"]
 
 UPLOAD = "upload"
 STAGES = ("map", "reduce", "second step")

@@ -9,8 +9,6 @@ from p2p.jobs.submitting import admission
 from tools.simulation.peers.long.ring import MAX_PEERS, Ring
 from tools.simulation.peers.long.users import LINE_BYTES, TASKS, Users
 
-__all__ = ["backup", "changes", "inputs", "shrink", "succession"]
-
 
 def _finish_jobs(ring: Ring, users: Users, count: int) -> None:
     users.finish(users.put("input", must=True))

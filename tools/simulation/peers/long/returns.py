@@ -18,8 +18,6 @@ from tools.simulation.peers.machines import TOKEN, Machine
 from tools.simulation.peers.overlaps import RETURN_S
 from tools.simulation.peers.slow_jobs import CALLS
 
-__all__ = ["returns"]
-
 LONGEST_S = 60.0
 JOB_S = 600.0
 

@@ -16,8 +16,6 @@ from tools.simulation.peers.machines import Machine
 from tools.simulation.peers.promises import LOOK_EVERY_S
 from tools.simulation.peers.world import PeersWorld, Violation
 
-__all__ = ["DAY_S", "MAX_PEERS", "Ring"]
-
 DAY_S = 86_400.0
 HEALING_S = 120.0
 REST_S = 12.0

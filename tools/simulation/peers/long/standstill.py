@@ -13,8 +13,6 @@ from tools.simulation.peers.long.churn import leadership
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import LINE_BYTES, TASKS, Users
 
-__all__ = ["standstill"]
-
 FILES = 4
 REPAIR_S = 60.0
 SLOW_COMMIT_S = 4.0

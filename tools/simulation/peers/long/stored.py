@@ -16,8 +16,6 @@ from p2p.storage.store import Store
 from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.machines import Machine
 
-__all__ = ["Stored"]
-
 _VERSION = 200
 _LATER_SEGMENT = b"RSEG" + _VERSION.to_bytes(8, "little") + xxhash.xxh3_128_digest(bytes([_VERSION]))
 

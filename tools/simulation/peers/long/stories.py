@@ -32,20 +32,6 @@ from tools.simulation.peers.long.ring import Ring
 from tools.simulation.peers.long.users import TASKS, Tasks, Users
 from tools.simulation.peers.world import PeersWorld
 
-__all__ = [
-    "DIVIDED",
-    "NAMES",
-    "ROTA",
-    "SAVED",
-    "STORM",
-    "STORM_OF_TWO",
-    "WHOLE_MONTH",
-    "Plot",
-    "draw_weather",
-    "story_of",
-    "tell",
-]
-
 STORM, STORM_OF_TWO = "storm", "storm-of-two"
 """The stories of `tools.simulation.peers.story`."""
 DIVIDED = "divided"

@@ -21,11 +21,12 @@ from typing import Any
 from fsspec.implementations.memory import MemoryFileSystem
 
 from mapreduce import Job, task
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.errors import JobError
 from mapreduce.packing.user_code.code import Code
 from p2p.blocks import attempt_of
-from p2p.client.files import FileClient, FileExists, FileUnknown
+from p2p.client.file_lookups import FileUnknown
+from p2p.client.files import FileClient, FileExists
 from p2p.client.job_client import JobUnknown
 from p2p.client.swarm import Swarm
 from p2p.errors import PeerError
@@ -38,8 +39,6 @@ from tools.simulation.peers.long.name_history import Read, Write, problems
 from tools.simulation.peers.long.ring import DAY_S, Ring
 from tools.simulation.peers.machines import PORT, TOKEN, Machine
 from tools.simulation.peers.promises import Item
-
-__all__ = ["LINES", "LINE_BYTES", "TASKS", "JobCall", "Tasks", "Users", "content", "lines_of"]
 
 LINE_BYTES = 20
 LINES = 4

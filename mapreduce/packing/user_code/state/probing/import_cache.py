@@ -27,8 +27,6 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.optional_files import cache_directory
 from mapreduce.system.our_files import OUR_ROOT
 
-__all__ = ["Answer", "cached_answer", "entry_for", "store_answer"]
-
 MAX_ENTRIES = 64  # beyond that, the oldest are removed
 MAX_BYTES = 256 << 20
 

@@ -33,8 +33,6 @@ from mapreduce.packing.user_code.state.bytecode import constant_text, program_of
 from mapreduce.packing.user_code.whose_code import OUR_FOLDERS
 from mapreduce.system.optional_files import bytes_in
 
-__all__ = ["CodeWatch", "ExecutedCode", "present_state"]
-
 
 class ExecutedCode(NamedTuple):
     """A source's top level, and all its pieces of code that have run."""

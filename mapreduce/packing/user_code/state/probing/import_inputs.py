@@ -32,8 +32,6 @@ from mapreduce.packing.user_code.whose_code import is_users_file, names_of
 from mapreduce.system.changes.stamps import is_recent, is_settled, stamp_of
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["READ", "Input", "InputWatch", "importing_module", "renewed"]
-
 # How a path was used.
 READ = "read"
 LOOKED_UP = "looked up"

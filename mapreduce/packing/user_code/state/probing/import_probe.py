@@ -25,8 +25,6 @@ from mapreduce.packing.user_code.state.probing.import_cache import Answer
 from mapreduce.packing.user_code.state.probing.import_inputs import InputWatch, importing_module
 from mapreduce.packing.user_code.state.probing.marks import ValueSnapshot
 
-__all__ = ["main"]
-
 
 class _ArgumentReads:
     has_read = False

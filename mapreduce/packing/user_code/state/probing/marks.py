@@ -19,8 +19,6 @@ from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.packing.user_code.state.digests import digest_of
 from mapreduce.packing.user_code.state.plain_tables import is_plain_table
 
-__all__ = ["ValueSnapshot"]
-
 LARGE_BYTES = 64 << 10  # the digest of a smaller value takes milliseconds
 _OF_PICKLE = "pickle-"
 _PICKLING_HOOKS = frozenset({"__getstate__", "__reduce__", "__reduce_ex__"})

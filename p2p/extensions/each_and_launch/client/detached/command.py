@@ -23,8 +23,6 @@ from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.paths import is_below
 
-__all__ = ["Command", "OwnCode", "command_of", "own_code", "sources_of", "texts_in"]
-
 
 @dataclass(frozen=True, slots=True)
 class Command:

@@ -19,8 +19,6 @@ from mapreduce.tasks.noticing.this_machine import host_name
 from p2p.extensions.each_and_launch.client.detached.findings import NAMES_SHOWN
 from p2p.extensions.each_and_launch.client.detached.plan import Item
 
-__all__ = ["dropped_files", "files_with_own_path"]
-
 _OURS = ".ringreduce"
 _PIECE_BYTES = 1 << 20
 

@@ -17,8 +17,6 @@ from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.same_path import mounted_view
 from p2p.extensions.each_and_launch.client.detached.notes import read_note, write_note
 
-__all__ = ["Entrance"]
-
 
 @dataclass(frozen=True, slots=True)
 class Entrance:

@@ -40,19 +40,6 @@ from mapreduce.tasks.noticing.judge import Finding, Rules, Verdict, Weight, verd
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.this_machine import ThisMachine, file_mark, from_home, host_name
 
-__all__ = [
-    "MISSES",
-    "MISSES_NAME",
-    "OF_VARIABLES",
-    "NextRun",
-    "append",
-    "command_row",
-    "failures_in_life",
-    "judged",
-    "notices_in",
-    "rows_of",
-]
-
 MISSES_NAME = ".ringreduce-misses"
 NAMES_SHOWN = 5
 OF_VARIABLES = (kinds.VARIABLE, kinds.LIBRARY_VARIABLE, kinds.DEFAULT)

@@ -31,8 +31,6 @@ from p2p.extensions.each_and_launch.client.detached.plan import Item, Plan, cont
 from p2p.extensions.shares.peer.places import Places
 from p2p.messages.shares import OpenFolder
 
-__all__ = ["LifeFolder"]
-
 
 class LifeFolder:
     """The folder in which one life of a detached script runs. Call `fill` first, and `close` in any case.

@@ -37,8 +37,6 @@ from p2p.extensions.each_and_launch.client.detached.notes import write_note
 from p2p.extensions.each_and_launch.client.detached.plan import SIDE_FILE, Plan, content_name
 from p2p.extensions.each_and_launch.client.detached.watching import Situation
 
-__all__ = ["START_FOLDER", "START_VARIABLE", "DetachedScript"]
-
 # Those of `p2p.extensions.stand_in.python_start.sitecustomize`.
 START_FOLDER = os.path.join(OUR_ROOT, "p2p", "extensions", "stand_in", "python_start")
 START_VARIABLE = "_RINGREDUCE_PYTHON"

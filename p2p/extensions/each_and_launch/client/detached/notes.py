@@ -12,8 +12,6 @@ from typing import Any, TypeVar
 
 from msgspec import convert
 
-__all__ = ["read_note", "write_note"]
-
 T = TypeVar("T")
 
 

@@ -27,8 +27,6 @@ from p2p.extensions.each_and_launch.client.detached.plan import Item, LeftBehind
 from p2p.extensions.shares.client.manifest import ANCESTOR_MODE, Manifest
 from p2p.messages.shares import EntryKind
 
-__all__ = ["items_of", "left_behind", "seen_by_script", "side_file"]
-
 _NEVER_MISSED = (".DS_Store", ".ringreduce", "__pycache__")
 
 

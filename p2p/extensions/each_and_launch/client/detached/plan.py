@@ -16,8 +16,6 @@ from mapreduce.errors import EnvironmentFailed
 from mapreduce.system.sharing.paths import SharedPaths
 from p2p.extensions.each_and_launch.client.detached.notes import read_note, write_note
 
-__all__ = ["SIDE_FILE", "Item", "LeftBehind", "Plan", "content_name"]
-
 FORMAT = 1
 SIDE_FILE = "detached-files"
 _FILE = "plan"  # with an ending, the setting exclude might match it

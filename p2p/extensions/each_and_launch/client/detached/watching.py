@@ -38,8 +38,6 @@ from p2p.extensions.each_and_launch.client.detached.findings import (
 from p2p.extensions.each_and_launch.client.detached.notes import read_note
 from p2p.extensions.each_and_launch.client.detached.plan import LeftBehind
 
-__all__ = ["LifeScope", "Situation", "begin"]
-
 MAX_NOTICES = 1_000  # of each kind
 _REPOSITORIES = (".git", ".hg")  # tools seek these only to find the project's top
 

@@ -22,15 +22,12 @@ from mapreduce.system.plain_text import size_text, some_of
 from mapreduce.system.resting_threads import RestingThread
 from mapreduce.system.sharing.readonly_paths import all_as_shared
 from p2p.client.blobs.planning import Blob
-from p2p.client.files import BlocksVanished, RingFull
-from p2p.errors import NoPeerReached
+from p2p.errors import BlocksVanished, NoPeerReached, RingFull
 from p2p.extensions.calls.peer.obstacles import sendable
 from p2p.extensions.shares.client.arrivals import Destination
 from p2p.extensions.shares.client.manifest import Manifest
 from p2p.messages import shares as q
 from p2p.messages.readonly import NeedsCopy
-
-__all__ = ["FullCopies"]
 
 RETRIES = 200  # of a round whose files change, or whose peers are lost
 RETRY_PAUSE_S = 0.05

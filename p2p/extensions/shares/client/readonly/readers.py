@@ -32,8 +32,6 @@ from p2p.extensions.shares.client.readonly.server import Server, unreadable
 from p2p.messages import readonly as r
 from p2p.messages import shares as q
 
-__all__ = ["Readers"]
-
 _OF_SQLITE = ("-wal", "-shm", "-journal", ".db", ".sqlite", ".sqlite3")
 
 

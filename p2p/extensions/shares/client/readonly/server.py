@@ -28,8 +28,6 @@ from p2p.extensions.shares.client.readonly.shown import Shown
 from p2p.extensions.shares.client.readonly.source import Source
 from p2p.messages import readonly as r
 
-__all__ = ["Server", "unreadable"]
-
 MAX_STALE = 16_384  # of one message
 _OF_THE_SCRIPT_TOO = (errno.EACCES, errno.EPERM, errno.ENAMETOOLONG)
 

@@ -35,8 +35,6 @@ from mapreduce.system.sharing.readonly_disk import PASS_FLAGS
 from p2p.extensions.shares.client.readonly.source import Sight, Source
 from p2p.messages.readonly import PAGE_NODES, Node, NodeKind
 
-__all__ = ["Shown"]
-
 MAX_NOTED = 2_000_000  # about 300 MB; beyond that, all are withdrawn
 MAX_POLLED = 1_000  # more would cost each submit over 2 ms
 _NO_MARK = -1  # `hash` never returns it

@@ -34,8 +34,6 @@ from p2p.client.user_files.writing import is_temporary
 from p2p.extensions.shares.client.arrivals import travels_as_marker
 from p2p.messages.readonly import BLOCK_BYTES, VERSION_BYTES, Node, NodeKind, Wanted
 
-__all__ = ["FileBlocks", "Sight", "Source"]
-
 _SALT_BYTES = VERSION_BYTES // 2
 
 

@@ -13,8 +13,6 @@ from contextlib import suppress
 from p2p.extensions.shares.peer.origins import digest_of
 from p2p.storage.work_folders import remove_folder
 
-__all__ = ["SPECIAL_BITS", "FreshPaths", "digest_at", "remove_all_but"]
-
 SPECIAL_BITS = stat.S_ISUID | stat.S_ISGID | stat.S_ISVTX
 
 

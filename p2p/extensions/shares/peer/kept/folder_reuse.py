@@ -25,17 +25,16 @@ from msgspec.msgpack import decode, encode
 
 from mapreduce.system.changes.stamps import SECOND_NS, TICK_NS, has_exact_times
 from mapreduce.system.sharing.paths import with_parents
+from mapreduce.system.sharing.watcher import PathStatus
 from mapreduce.system.sharing.worker_files import is_workers_folder
 from p2p.extensions.shares.peer.canary import Canary
 from p2p.extensions.shares.peer.kept import users
 from p2p.extensions.shares.peer.kept.disk_paths import SPECIAL_BITS, FreshPaths, digest_at, remove_all_but
 from p2p.extensions.shares.peer.origins import unread_at_ns
-from p2p.extensions.shares.peer.tree import FolderFailed, KnownVersion, PathStatus, Tree, has_same_content
+from p2p.extensions.shares.peer.tree import FolderFailed, KnownVersion, Tree, has_same_content
 from p2p.messages.shares import BUCKETS, Entry, EntryKind, Stock
 from p2p.messages.stock import bucket_of, digests_of
 from p2p.storage.work_folders import remove_folder
-
-__all__ = ["FolderReuse", "KeptFolder", "sealed"]
 
 
 class _Line(Struct, frozen=True, array_like=True, gc=False):

@@ -19,8 +19,6 @@ from p2p.messages.shares import OpenFolder
 from p2p.storage.removals import Removals
 from p2p.storage.spares import Spares
 
-__all__ = ["Key", "Shelf", "key_of"]
-
 MAX_FOLDERS = 8
 MAX_PATHS = 500_000  # of all folders; a record takes about 150 bytes of memory for each
 POLL_S = 0.25

@@ -18,8 +18,6 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-__all__ = ["becomes_unused", "can_see_users", "uptime_s"]
-
 PAUSE_S = 0.01
 MAX_ROUNDS = 100  # a killed worker needs a moment to end
 _STATE, _PARENT, _START = 0, 1, 19  # fields of /proc/PID/stat, counted from the state

@@ -27,8 +27,6 @@ from p2p.extensions.shares.peer.readonly.pipe import Setup
 from p2p.messages.readonly import NeedsCopy
 from p2p.storage.mounts import SUBTYPE, fusermount
 
-__all__ = ["DEVICE", "Attached", "CannotMount", "attach", "begin_nesting"]
-
 DEVICE = "/dev/fuse"
 HELPER_LIMIT_S = 30.0
 MAX_REASON_CHARS = 1_000

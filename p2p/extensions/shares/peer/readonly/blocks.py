@@ -31,14 +31,12 @@ from math import inf
 
 from xxhash import xxh3_64_intdigest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.extensions.shares.peer.readonly.cache import DiskCache
 from p2p.extensions.shares.peer.readonly.pipe import Homes, WithPeer
 from p2p.extensions.shares.peer.readonly.waiting import Missing, Problem, Unservable, Waiting, error_named
 from p2p.messages import readonly as r
 from p2p.messages.relay import AskRelay, Block, Relayed
-
-__all__ = ["BlockSupply", "blocks_of"]
 
 MEMORY_BYTES = 32 << 20
 OVERHEAD_BYTES = 512  # of a block in memory or in a message

@@ -20,8 +20,6 @@ from xxhash import xxh3_64_digest, xxh3_128_hexdigest
 
 from mapreduce.system.optional_files import names_in
 
-__all__ = ["DiskCache"]
-
 SHARD_DIGITS = 2
 SHARDS = 16**SHARD_DIGITS
 CHECKSUM_BYTES = 8

@@ -50,8 +50,6 @@ from p2p.extensions.shares.peer.readonly.read_ahead import ReadAhead
 from p2p.extensions.shares.peer.readonly.waiting import Missing, Problem, Unservable, Waiting
 from p2p.messages import readonly as r
 
-__all__ = ["FileSystem", "Kernel", "Sources"]
-
 MAX_FILE_NODES = 100_000  # by itself, the kernel forgets them only when memory is short
 _WRITING_FLAGS = 0o3 | 0o1000  # O_WRONLY, O_RDWR and O_TRUNC of Linux
 _READ_AND_WRITE = 0o2

@@ -13,24 +13,6 @@ import struct
 from collections.abc import Iterator
 from typing import NamedTuple
 
-__all__ = [
-    "REQUEST_BYTES",
-    "ROOT",
-    "Attributes",
-    "Op",
-    "Request",
-    "attributes_reply",
-    "entry_reply",
-    "folder_record",
-    "forget_entry",
-    "forget_node",
-    "init_reply",
-    "open_reply",
-    "reply_header",
-    "statfs_reply",
-    "store",
-]
-
 ROOT = 1
 REQUEST_BYTES = 32 << 10  # holds a write of `_MAX_WRITE_BYTES`, and two names
 _MAX_WRITE_BYTES = 4_096

@@ -49,8 +49,6 @@ from p2p.messages import readonly as r
 from p2p.messages.shares import Writer
 from p2p.storage.mounts import unmount_below
 
-__all__ = ["MAX_FAILURES", "Mounts"]
-
 MAX_FAILURES = 5
 MAX_REPORTED_WRITES = 16  # of one look
 MAX_BACKLOG_BYTES = 64 << 20  # beyond that, other peers get no answer

@@ -22,8 +22,6 @@ from p2p.extensions.shares.peer.readonly.cache import DiskCache
 from p2p.extensions.shares.peer.readonly.waiting import Missing, Waiting, error_named
 from p2p.messages import readonly as r
 
-__all__ = ["Names"]
-
 MISSES_PER_PAGE = 8
 MAX_KNOWN_NAMES = 500_000  # each takes about 250 bytes
 MAX_ASKED = r.MAX_QUESTIONS // 2  # the others are for blocks

@@ -21,8 +21,6 @@ from msgspec.msgpack import Decoder
 from p2p.extensions.shares.peer.readonly.attaching import DEVICE
 from p2p.extensions.shares.peer.readonly.pipe import Pipe
 
-__all__ = ["Notifier"]
-
 _CLONE = 0x8004E500  # FUSE_DEV_IOC_CLONE on x86 and ARM
 
 

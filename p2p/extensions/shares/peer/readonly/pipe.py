@@ -12,24 +12,9 @@ from typing import Generic, TypeVar
 from msgspec import Struct
 from msgspec.msgpack import Decoder, encode
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.messages import readonly as r
 from p2p.messages.relay import AskRelay, Relayed
-
-__all__ = [
-    "CacheBound",
-    "Check",
-    "Checked",
-    "Failed",
-    "FromServer",
-    "Homes",
-    "Pipe",
-    "Ready",
-    "Setup",
-    "ToServer",
-    "WithPeer",
-    "Written",
-]
 
 READ_BYTES = 256 << 10
 _LENGTH = struct.Struct("<I")

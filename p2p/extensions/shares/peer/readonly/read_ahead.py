@@ -24,8 +24,6 @@ from p2p.extensions.shares.peer.readonly.blocks import BlockSupply, blocks_of
 from p2p.extensions.shares.peer.readonly.names import Names
 from p2p.messages import readonly as r
 
-__all__ = ["ReadAhead"]
-
 WHOLE_FILE_BYTES = 1 << 20
 RUN_PER_WINDOW = 8
 MAX_WINDOW_BYTES = 4 << 20

@@ -25,7 +25,7 @@ from functools import cached_property, partial
 from mapreduce.engines.ring.replicas.closed_ports import is_left_out, is_slow
 from mapreduce.system.sharing.paths import SharedPaths, outermost
 from mapreduce.system.sharing.same_path import vital_names
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.core.context import Context
 from p2p.extensions.shares.peer.readonly.cache import DiskCache
 from p2p.extensions.shares.peer.readonly.mounts import Mounts
@@ -35,8 +35,6 @@ from p2p.messages.relay import AskRelay, Relayed
 from p2p.messages.shares import OpenFolder
 from p2p.storage.removals import Removals
 from p2p.storage.spares import Spares
-
-__all__ = ["Relay"]
 
 SWEEP_EVERY_S = 3_600.0
 REVIEW_EVERY_S = 0.25

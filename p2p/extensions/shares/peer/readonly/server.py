@@ -39,8 +39,6 @@ from p2p.extensions.shares.peer.readonly.waiting import Waiting
 from p2p.messages import readonly as r
 from p2p.storage.mounts import unmount_below
 
-__all__ = ["sources_for"]
-
 TICK_S = 1.0
 REQUESTS_PER_TURN = 32
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 import errno
 from collections.abc import Callable, Hashable
 
-__all__ = ["Missing", "Unservable", "Waiting", "error_named"]
-
 
 class Missing(Exception):
     """Something was asked for, and is not here yet. Whoever raises this has changed nothing else."""

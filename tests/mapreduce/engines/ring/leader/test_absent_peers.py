@@ -7,8 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from mapreduce.engines.protocol.effects import Stalled
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, JobStatus, StageKind
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.errors import Cause
 from mapreduce.packing.specs.spec import InputSplit

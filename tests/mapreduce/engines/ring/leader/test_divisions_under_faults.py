@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.dividing_swarm import JOB, DividingSwarm
 from tests.mapreduce.fake_swarm import node, plan
 

@@ -11,7 +11,7 @@ from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.activity import MAX_OPEN, Activity
 from mapreduce.reports.traces.event_kinds import ROUTINE_KINDS
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 

@@ -7,7 +7,8 @@ import pytest
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.failures import INPUT_GONE
-from mapreduce.engines.protocol.record import Failure, JobStatus, Tape
+from mapreduce.engines.protocol.outcome import Failure, JobStatus
+from mapreduce.engines.protocol.record import Tape
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm

@@ -6,11 +6,11 @@ import pytest
 
 from mapreduce.engines.protocol.effects import Stalled
 from mapreduce.engines.protocol.failures import INPUT_GONE, NO_ROOM, blame_disk
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, JobStatus, StageKind
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
 from mapreduce.engines.ring.replicas.disks import IS_FULL
 from mapreduce.engines.ring.replicas.eligibility import HAS_META
-from mapreduce.engines.ring.replicas.placement import FAILING, FULL
+from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.errors import Cause
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan, plan_with, step
 

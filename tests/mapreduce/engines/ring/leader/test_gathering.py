@@ -8,7 +8,7 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.ring.leader.proposals import Proposals
 from tests.mapreduce.fake_swarm import FakeSwarm, plan, plan_with, step
 

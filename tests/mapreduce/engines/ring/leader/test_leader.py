@@ -11,11 +11,12 @@ from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.ring.leader.leader import Leader, LeaderPhase
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
 from mapreduce.engines.ring.replicas.closed_ports import CLOSED
-from mapreduce.engines.ring.replicas.placement import FAILING
-from membership.view import NodeId, Status, View
+from membership.bounds import NodeId
+from membership.view import Status, View
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, step
 
 A, B, C = (node(number) for number in range(3))

@@ -8,8 +8,7 @@ from typing import Any
 
 import pytest
 
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import NOBODY, Failure, StageKind
+from mapreduce.engines.protocol.outcome import NOBODY, Failure, FailureKind, StageKind
 from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.engines.ring.leader.locality import MARGIN, Locality, StoredInput, homes_at
 from mapreduce.engines.ring.leader.workers import PeerStates
@@ -18,7 +17,7 @@ from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.engines.ring.worker.held import InputWait
 from mapreduce.engines.ring.worker.outgoing import LARGE_BYTES
 from mapreduce.packing.specs.spec import JobPlan
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan, plan_with, step
 
 MB = 1_000_000

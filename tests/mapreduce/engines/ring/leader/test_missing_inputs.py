@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from mapreduce.engines.protocol import messages as m
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.ring.leader.missing_inputs import MAX_TRIES
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.engines.ring.leader.test_stage_run import BALLOT, CONFIG, A, B, Table, granted
 
 

@@ -6,10 +6,11 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.record import JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.ring.leader.peer_deaths import FATAL_DEATHS, SUSPECT_DEATHS
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.view import NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 FATAL, INNOCENT = "0" * 32, "1" * 32

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.ring.leader.permits import Permits
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm
 from tests.mapreduce.fake_swarm import Outcome, Peer, changed, node, output_of, plan, plan_with, step
 

@@ -10,12 +10,12 @@ import pytest
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.effects import CancelPush, Push, RunTask, TaskOutput
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.ring.leader.reducers import Reducers
 from mapreduce.engines.ring.replicas.placement import FULL
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.reports.traces.live import Live
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import PUSH_S, FakeSwarm, changed, node, output_of, plan
 
 MB = 1_000_000

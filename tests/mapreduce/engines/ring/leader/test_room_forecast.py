@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from mapreduce.engines.protocol.record import JobRecord, StageKind, StageRecord, Winner, born
+from mapreduce.engines.protocol.outcome import StageKind
+from mapreduce.engines.protocol.record import JobRecord, StageRecord, Winner, born
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.leader.room_forecast import RoomForecast, StoredInputs
 from mapreduce.packing.specs.spec import JobPlan

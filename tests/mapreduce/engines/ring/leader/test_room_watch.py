@@ -6,7 +6,7 @@ import pytest
 
 from mapreduce.engines.protocol.effects import Push, Stalled
 from mapreduce.engines.protocol.failures import INPUT_GONE, NO_ROOM
-from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import Failure, JobStatus, StageKind
 from mapreduce.engines.ring.leader.absent_peers import Absent
 from mapreduce.engines.ring.leader.room_watch import RoomWatch
 from mapreduce.engines.ring.replicas.placement import FULL

@@ -6,7 +6,8 @@ from math import inf
 
 import pytest
 
-from mapreduce.engines.protocol.record import JobRecord, JobStatus
+from mapreduce.engines.protocol.outcome import JobStatus
+from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.ring.leader.runtime_limit import RuntimeLimit
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 

@@ -9,8 +9,7 @@ import pytest
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.change_kinds import AddTapes
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import JobStatus
+from mapreduce.engines.protocol.outcome import FailureKind, JobStatus
 from mapreduce.engines.protocol.rests import Rests
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.ring.leader import call_retries, recorded_tapes, stage_run

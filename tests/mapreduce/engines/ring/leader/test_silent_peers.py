@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, step
 
 

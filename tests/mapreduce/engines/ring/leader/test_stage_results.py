@@ -8,11 +8,12 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.failures import INPUT_GONE
-from mapreduce.engines.protocol.messages import AttemptResult, Phase
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, StageRecord, Winner
+from mapreduce.engines.protocol.messages import AttemptResult
+from mapreduce.engines.protocol.outcome import Failure, FailureKind
+from mapreduce.engines.protocol.record import StageRecord, Winner
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.leader.grants import Messages
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.engines.ring.leader.test_stage_run import (
     BALLOT,
     CONFIG,

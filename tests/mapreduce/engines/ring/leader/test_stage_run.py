@@ -10,9 +10,9 @@ import pytest
 
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.messages import Phase
-from mapreduce.engines.protocol.record import Failure
+from mapreduce.engines.protocol.outcome import Failure
 from mapreduce.engines.protocol.stages import StageGraph
+from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.leader import grants
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, nobody_absent
 from mapreduce.engines.ring.leader.grants import Messages
@@ -22,7 +22,7 @@ from mapreduce.engines.ring.leader.stage_run import StageRun
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 A, B, C = (node(number) for number in range(3))

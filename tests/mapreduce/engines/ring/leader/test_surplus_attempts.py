@@ -19,7 +19,7 @@ from mapreduce.engines.ring.leader.surplus_attempts import SurplusAttempts
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.fragments import Fragment
 from mapreduce.reports.traces.live import Live
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.dividing_swarm import JOB
 from tests.mapreduce.fake_swarm import FakeSwarm, Peer, node, plan, plan_with, step
 

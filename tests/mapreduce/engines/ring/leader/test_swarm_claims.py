@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections import Counter
 
 from mapreduce.engines.protocol import effects as e
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.ring.replicas.placement import DRAINING
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 MAP, REDUCE = StageKind.MAP, StageKind.REDUCE

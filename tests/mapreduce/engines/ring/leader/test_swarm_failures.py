@@ -10,7 +10,7 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import Failure, JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import Failure, JobStatus, StageKind
 from mapreduce.errors import InputError, TaskFailed, error_named
 from p2p.messages.leader_worker import pack_record
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan, plan_with, step

@@ -10,7 +10,7 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
 
 MAP, REDUCE = StageKind.MAP, StageKind.REDUCE

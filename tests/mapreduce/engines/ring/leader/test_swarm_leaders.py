@@ -11,7 +11,7 @@ from collections import Counter
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.failures import INPUT_GONE
-from mapreduce.engines.protocol.record import Failure, StageKind
+from mapreduce.engines.protocol.outcome import Failure, StageKind
 from mapreduce.engines.ring.leader.leader import LeaderPhase
 from mapreduce.engines.ring.replicas.placement import FULL
 from membership.view import Status

@@ -12,7 +12,7 @@ import pytest
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.record import born
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 JOB = "5" * 32

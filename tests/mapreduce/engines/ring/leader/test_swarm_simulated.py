@@ -7,7 +7,7 @@ from functools import partial
 
 import pytest
 
-from mapreduce.engines.protocol.record import JobStatus, Totals
+from mapreduce.engines.protocol.outcome import JobStatus, Totals
 from tests.seeds import seeds
 from tools.simulation import command
 from tools.simulation.jobs.misfortunes import ROUGH

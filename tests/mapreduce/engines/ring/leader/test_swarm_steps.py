@@ -10,10 +10,11 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.messages import AttemptResult
-from mapreduce.engines.protocol.record import JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.packing.specs.spec import PackedColumn
 from mapreduce.records.values.columns import pack_column, unpack_column
-from membership.view import NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, changed, node, output_of, plan, plan_with, splits, step
 
 MAP, REDUCE = StageKind.MAP, StageKind.REDUCE

@@ -8,7 +8,7 @@ warns, or refuses if it was told to.
 from __future__ import annotations
 
 from mapreduce.engines.protocol import effects as e
-from mapreduce.engines.protocol.record import JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol import effects as e
-from mapreduce.engines.protocol.record import JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.ring.replicas import eligibility
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
 from mapreduce.packing.specs.spec import JobPlan, StepPlan

@@ -10,7 +10,8 @@ from mapreduce.engines.ring.replicas.environment_rules import (
     machine_text,
 )
 from mapreduce.packing.specs.spec import JobPlan, StepPlan
-from membership.view import Member, NodeId, View
+from membership.bounds import NodeId
+from membership.view import Member, View
 
 PACKAGES = "ab" * 16
 

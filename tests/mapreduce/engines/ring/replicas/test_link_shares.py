@@ -6,7 +6,7 @@ from collections import Counter
 
 import pytest
 
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.ring.replicas.closed_ports import SLOW
 from mapreduce.engines.ring.replicas.link_shares import LINK, Link, is_dispensable, shares_of
 from mapreduce.engines.ring.replicas.placement import (

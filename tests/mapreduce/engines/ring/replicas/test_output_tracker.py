@@ -12,7 +12,8 @@ from mapreduce.engines.protocol.record import Winner
 from mapreduce.engines.protocol.stages import StageGraph
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.engines.ring.replicas.placement import FULL, output_targets
-from membership.view import NodeId, Status
+from membership.bounds import NodeId
+from membership.view import Status
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, step
 
 

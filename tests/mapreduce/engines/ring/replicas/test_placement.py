@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
+from mapreduce.engines.ring.replicas.broken_disks import FAILING
 from mapreduce.engines.ring.replicas.placement import (
     DRAINING,
-    FAILING,
     FULL,
     TargetLists,
     can_hold,
@@ -16,10 +16,11 @@ from mapreduce.engines.ring.replicas.placement import (
     output_targets,
     repair_target_lists,
 )
+from membership.bounds import NodeId
 from membership.ring import Ring
 from membership.ring_loads import assign
 from membership.ring_types import RingPeer
-from membership.view import Member, NodeId, Status, View
+from membership.view import Member, Status, View
 
 NODES = tuple(NodeId(name) for name in "abcde")
 

@@ -8,11 +8,10 @@ import pytest
 
 from mapreduce.bitmaps import bits_of
 from mapreduce.engines.protocol.effects import Push
-from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.engines.protocol.record import Failure, StageKind
+from mapreduce.engines.protocol.outcome import Failure, FailureKind, StageKind
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL, TargetList, TargetLists, Zone
 from mapreduce.engines.ring.replicas.run_targets import lacking_runs, run_duties, with_ample_room
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, output_of, plan
 
 NODES = A, B, C, D, E = tuple(map(node, range(5)))

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.ring.leader.absent_peers import NOBODY_ABSENT, Absent
 from mapreduce.engines.ring.replicas.spent_runs import spent_partitions
 from membership.view import Status

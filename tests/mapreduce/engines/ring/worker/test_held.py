@@ -7,7 +7,7 @@ from typing import Any
 from mapreduce.engines.protocol.effects import Push, Send
 from mapreduce.engines.protocol.messages import CopyOrder, Finished, HeldGroup, Inventory
 from mapreduce.engines.ring.worker.held import WHOLE, Held
-from membership.view import NodeId
+from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 A, B = NodeId("a"), NodeId("b")

@@ -7,7 +7,8 @@ from collections import Counter
 
 import pytest
 
-from mapreduce.engines.ring.worker.held import Held, HeldAttempts, Phase
+from mapreduce.engines.protocol.task_pool import Phase
+from mapreduce.engines.ring.worker.held import Held, HeldAttempts
 
 
 def counted(attempts: HeldAttempts) -> tuple[int, int, int]:

@@ -8,7 +8,7 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import MAX_TRANSFER_ROWS, most_attempts
 from mapreduce.engines.ring.worker.held import Held
 from mapreduce.engines.ring.worker.outgoing import Outgoing
-from membership.view import NodeId
+from membership.bounds import NodeId
 
 PLACE = NodeId("place")
 CONFIG = JobsConfig()

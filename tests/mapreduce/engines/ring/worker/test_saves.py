@@ -9,7 +9,8 @@ import pytest
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.failures import NO_ROOM
-from mapreduce.engines.protocol.record import Failure, TapeRows
+from mapreduce.engines.protocol.outcome import Failure
+from mapreduce.engines.protocol.record import TapeRows
 from mapreduce.engines.ring.worker.saves import PATIENCE_S, WITHHOLD_S
 from mapreduce.fragments import FailedCall
 from tests.mapreduce.engines.ring.worker.test_worker import JOB, PLACE

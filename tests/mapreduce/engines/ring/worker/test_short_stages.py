@@ -10,7 +10,7 @@ import pytest
 
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.messages import Claim, Grant
-from mapreduce.engines.protocol.record import StageKind
+from mapreduce.engines.protocol.outcome import StageKind
 from mapreduce.engines.ring.worker.short_stages import MAX_OUTPUT_BYTES, MAX_STAGES, ShortStages
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan, plan_with, step
 

@@ -26,11 +26,12 @@ from mapreduce.engines.protocol.messages import (
     GrantItem,
     Offer,
 )
-from mapreduce.engines.protocol.record import JobStatus, StageKind
+from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.packing.specs.spec import InputSplit, JobPlan, StepPlan
+from membership.bounds import NodeId
 from membership.features import LEVEL
-from membership.view import Member, NodeId, View
+from membership.view import Member, View
 
 ME, LEADER, SUCCESSOR, PLACE = map(NodeId, ("a", "b", "c", "d"))
 JOB = "0" * 32

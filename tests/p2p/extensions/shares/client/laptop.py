@@ -9,7 +9,7 @@ from typing import Any
 
 from mapreduce.system.sharing import share_errors
 from mapreduce.system.sharing.paths import SharedPaths
-from p2p.client.trash import Trash
+from p2p.client.trash.pool_trash import Trash
 from p2p.extensions.shares.client.arrivals import Destination
 from p2p.extensions.shares.client.folders import Folders
 from p2p.extensions.shares.client.ledger import Ledger

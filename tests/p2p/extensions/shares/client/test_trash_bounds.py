@@ -12,8 +12,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2p.client.trash import Trash, bounds, pool_trash
+from p2p.client.trash import bounds, pool_trash
 from p2p.client.trash.journal import Run, all_runs
+from p2p.client.trash.pool_trash import Trash
 from p2p.client.trash.runs import OpenRun
 from p2p.client.user_files.named_paths import AnchoredPath
 

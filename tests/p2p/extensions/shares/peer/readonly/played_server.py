@@ -11,7 +11,7 @@ from itertools import count
 from pathlib import Path
 from zlib import crc32
 
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.extensions.shares.peer.readonly import pipe as p
 from p2p.extensions.shares.peer.readonly.file_system import FileSystem
 from p2p.extensions.shares.peer.readonly.kernel import ROOT, Op, Request, forget_node, store

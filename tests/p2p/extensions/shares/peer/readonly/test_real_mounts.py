@@ -14,7 +14,7 @@ from time import monotonic
 import pytest
 
 from mapreduce.system.sharing.mount_note import MountNote
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.extensions.shares.peer.readonly.attaching import DEVICE
 from p2p.extensions.shares.peer.readonly.mounts import Mounts
 from p2p.extensions.shares.peer.readonly.pipe import Homes, Setup

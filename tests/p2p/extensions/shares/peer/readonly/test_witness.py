@@ -12,7 +12,7 @@ import pytest
 from msgspec.msgpack import Decoder
 
 from mapreduce.system.sharing.mount_note import MountNote
-from membership.view import NodeId
+from membership.bounds import NodeId
 from p2p.extensions.shares.peer.readonly import pipe as p
 from p2p.extensions.shares.peer.readonly import relay
 from p2p.extensions.shares.peer.readonly.cache import PAGE_BYTES, SHARDS, DiskCache
