@@ -70,7 +70,7 @@ class Member(Struct, frozen=True, array_like=True):
         slots: The peer runs this many tasks at a time.
         pid: People, and tools that kill, find the peer's process on its host by it.
         session: It identifies the process's start: of two processes with one id, the younger has the greater
-            session. It is max(persisted session + 1, wall clock in ms); see `membership.swim.duplicate_ids`.
+            session. It is max(persisted session + 1, wall clock in ms); see `membership.swim.identity`.
         meta: Higher layers publish short notes here, such as (("draining", "1"),). They are sorted by key.
     """
 

@@ -82,8 +82,11 @@ __all__ = [
 _HOMES = {
     "client.drain": "DrainFailed",
     "client.sending.environments": "PackagesNotThere",
-    "client.files": "FileExists FileLost FileUnknown",
-    "client.jobs": "JobEvent JobHandle JobTimeout JobUnknown QuorumMissing",
+    "client.file_lookups": "FileUnknown",
+    "client.file_reading": "FileLost",
+    "client.files": "FileExists",
+    "client.job_client": "JobUnknown",
+    "client.jobs": "JobEvent JobHandle JobTimeout QuorumMissing",
     "client.local_peers": "PeerStartFailed",
     "client.local_swarm": "LocalSwarm",
     "client.restart": "NotRestarted",

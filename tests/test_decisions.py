@@ -99,7 +99,7 @@ MAY_READ_WORDS = {
     "mapreduce.system.excerpts": "its own marks within a task's printed output",
     "mapreduce.extensions.backends.spark_backend": "Spark's words",
     "mapreduce.packing.user_code.load_errors": "Python's words",
-    "mapreduce.interfaces.sessions.user_errors": "Python's words",
+    "mapreduce.interfaces.sessions.session": "Python's words",
     "mapreduce.tasks.noticing.hooks": "Python's words",
     "mapreduce.extensions.each_and_launch.receiving": "a shell's words",
     "mapreduce.records.readers.headers": "the words of an input",

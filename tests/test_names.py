@@ -10,7 +10,7 @@ from tests.test_architecture import SOURCES
 
 # The words that the manual explains by a class, and the module of that class.
 CENTRAL_WORDS = {
-    "Deliveries": "mapreduce.extensions.calls.deliveries",
+    "Deliveries": "mapreduce.extensions.calls.direct.dispatcher",
     "Engine": "mapreduce.engines.engine",
     "Executor": "mapreduce.extensions.calls.executor",
     "Gate": "p2p.extensions.shares.peer.gate",

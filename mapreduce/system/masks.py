@@ -4,7 +4,7 @@ Theory
 ------
 It hides the values of `--env`, the credentials of URLs, bearer tokens, and secrets: the values of parameters
 and variables whose names mark one (`secret_names`). Each process masks with what it has anyway
-(`own_secrets`, `frame_secrets`). A peer lacks its client's variables, so it is told the secrets that the job
+(`own_secrets`). A peer lacks its client's variables, so it is told the secrets that the job
 holds (`packing.specs.spec_secrets`).
 
 A program's own results must stay exact. So a call's exception and standard output lose only the values of

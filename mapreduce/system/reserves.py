@@ -11,7 +11,7 @@ has waited for the reserve's `idle_s`      closed, so that an idle process holds
 has waited while the machine slept         closed when it is asked for: its connections may be dead
 is the oldest of more than `size`          closed
 is there when the main thread ends         closed, like all that is put back later
-would make Python warn of a fork           closed before it (`mapreduce.system.fork_warning`)
+would make Python warn of a fork           closed before it (see "fork warning")
 is there when the process forks            forgotten by the child: it belongs to the parent
 =========================================  ==============================================================
 
@@ -24,16 +24,17 @@ Shell: starts threads, and reads clocks.
 from __future__ import annotations
 
 import os
+import re
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, Generic, TypeVar
 
-from mapreduce.system.fork_warning import is_fork_warning_noticed, wait_for_ending_threads
 from mapreduce.system.resting_threads import RestingThread
 
 Thing = TypeVar("Thing")
@@ -183,3 +184,39 @@ os.register_at_fork(after_in_child=_leave_to_parent)
 with suppress(RuntimeError):  # the main thread has ended, so nothing is held in reserve
     # Unlike `atexit`, it precedes the end of the sockets, and also runs in children of `multiprocessing`.
     threading._register_atexit(empty_reserves)  # type: ignore[attr-defined]
+
+
+# -- fork warning ---------------------------------------------------------------------------------------
+#
+# Foresees the `DeprecationWarning` that Python 3.12 and later give when a process with threads forks.
+#
+# Python counts all threads that the system knows, also those of libzmq. Since 3.15, a filter can turn the
+# warning into an error. By default it is shown only for a fork in `__main__`, so not for a standard pool's.
+
+EXIT_LIMIT_S = 0.2  # threads of other libraries may stay
+_TEXT = "This process (pid={}) is multi-threaded, use of fork() may lead to deadlocks in the child."
+
+
+def is_fork_warning_noticed(module: str) -> bool:
+    """Whether the warning about a fork in this module would be shown or raised."""
+    if sys.version_info < (3, 12):
+        return False
+    text = _TEXT.format(os.getpid())
+    for action, message, category, modules, _line in warnings.filters:
+        if issubclass(DeprecationWarning, category) and _fits(message, text) and _fits(modules, module):
+            return action != "ignore"
+    return True
+
+
+def _fits(pattern: re.Pattern[str] | str | None, text: str) -> bool:
+    if isinstance(pattern, str):  # as in Python's default filter
+        return pattern == text
+    return pattern is None or pattern.match(text) is not None
+
+
+def wait_for_ending_threads() -> None:
+    """Wait a moment for this thread to be the only one. The system counts a joined thread a little longer."""
+    deadline = time.monotonic() + EXIT_LIMIT_S
+    with suppress(OSError):
+        while len(os.listdir("/proc/self/task")) > 1 and time.monotonic() < deadline:
+            time.sleep(0.001)

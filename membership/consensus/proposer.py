@@ -31,12 +31,14 @@ do not retire until a majority of the new group is born.
 from __future__ import annotations
 
 import random
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from math import inf
 
+from membership.bounds import MAX_PAGED_BYTES, PAGE_BREAK
 from membership.consensus.acceptor_id import AcceptorId
-from membership.consensus.changes import Changes
 from membership.consensus.config import RegisterConfig
 from membership.consensus.effects import (
     Abandoned,
@@ -45,6 +47,8 @@ from membership.consensus.effects import (
     GroupChanged,
     Leads,
     Outbid,
+    QuorumLost,
+    QuorumRegained,
     Refused,
     RegisterEffect,
     Report,
@@ -62,7 +66,6 @@ from membership.consensus.messages import (
     Unborn,
 )
 from membership.consensus.phases import IN_A_ROUND, NEXT, Phase, Step
-from membership.consensus.quorum import QuorumWatch
 from membership.consensus.register import (
     NO_BALLOT,
     Ballot,
@@ -76,7 +79,7 @@ from membership.consensus.register import (
 )
 from membership.consensus.succession import Succession
 from membership.consensus.tally import Tally
-from membership.errors import InvalidGroup
+from membership.errors import InvalidGroup, TooManyProposals
 
 
 class Proposer:
@@ -469,3 +472,139 @@ class Proposer:
     @property
     def _needed(self) -> int:
         return majority(self.group.members)
+
+
+# -- quorum ---------------------------------------------------------------------------------------------
+#
+# Reports when a proposer loses and regains its quorum.
+#
+# A round without a majority retries indefinitely, since replies may still arrive. The owner gets one report
+# after `patience_s`, one whenever the set of missing members changes, and one when the quorum is regained.
+
+
+class QuorumWatch:
+    """The last reported state of a proposer's quorum.
+
+    Args:
+        patience_s: A round without a majority is reported after this time.
+
+    Attributes:
+        told_missing: The last report named these members. It is empty unless the quorum is lost.
+    """
+
+    __slots__ = ("_patience_s", "told_missing")
+
+    def __init__(self, patience_s: float) -> None:
+        self._patience_s = patience_s
+        self.told_missing: tuple[AcceptorId, ...] = ()
+
+    def lacks(self, group: Group, tally: Tally, needed: int, now: float) -> list[Report]:
+        """Report a round that has lacked a majority for too long at `now` (seconds), unless
+        reported already.
+        """
+        missing = tally.missing
+        if now - tally.began_s < self._patience_s or missing == self.told_missing:
+            return []
+        self.told_missing = missing
+        return [Report(QuorumLost(key=group.key, group=group, missing=missing, needed=needed))]
+
+    def found(self, key: str) -> list[Report]:
+        """A round has found its majority."""
+        if not self.told_missing:
+            return []
+        self.told_missing = ()
+        return [Report(QuorumRegained(key=key))]
+
+
+# -- changes --------------------------------------------------------------------------------------------
+#
+# A proposer's pending changes: those that wait and those in the current round.
+#
+# Each change is in exactly one of the two. It is done when its round is chosen. If the round is aborted, the
+# change returns to the front of the queue and is applied again to the record that the next round reads.
+
+
+@dataclass(frozen=True, slots=True)
+class Oversized:
+    """A change whose payload is too large; it has been dropped."""
+
+    number: int
+    payload_bytes: int
+
+
+class Changes:
+    """A bounded queue of numbered changes, and a round's batch of them."""
+
+    __slots__ = ("_config", "_last", "_under_way", "_waiting")
+
+    def __init__(self, config: RegisterConfig) -> None:
+        self._config = config
+        self._last = 0
+        self._waiting: deque[tuple[int, Change]] = deque()
+        self._under_way: list[tuple[int, Change, Record]] = []
+
+    @property
+    def waiting(self) -> int:
+        """The number of changes waiting for a round."""
+        return len(self._waiting)
+
+    def add(self, change: Change) -> int:
+        """Queue a change; return its number.
+
+        Raises:
+            TooManyProposals: the queue is full.
+        """
+        if len(self._waiting) + len(self._under_way) >= self._config.proposals_max:
+            raise TooManyProposals(f"{self._config.proposals_max} changes are waiting already")
+        number = self.next_number()
+        self._waiting.append((number, change))
+        return number
+
+    def next_number(self) -> int:
+        """Return an unused change number."""
+        self._last += 1
+        return self._last
+
+    def apply(
+        self, base: Record, derive: Callable[[Record, Change], Record]
+    ) -> tuple[Record, list[Oversized]]:
+        """Apply up to one batch of waiting changes, in order.
+
+        Args:
+            base: The register holds this record. If it is sealed, all changes go on waiting.
+            derive: It applies one change to a record.
+
+        Returns:
+            The record after all of them, and those that were dropped.
+        """
+        record = base
+        dropped = []
+        while self._waiting and not base.sealed and len(self._under_way) < self._config.batch_max:
+            number, change = self._waiting.popleft()
+            changed = derive(record, change)
+            has_pages = changed.payload.endswith(PAGE_BREAK)
+            if len(changed.payload) > (MAX_PAGED_BYTES if has_pages else self._config.payload_bytes_max):
+                dropped.append(Oversized(number, len(changed.payload)))
+                continue
+            record = changed
+            self._under_way.append((number, change, record))
+        return record, dropped
+
+    def finish(self) -> list[tuple[int, Record]]:
+        """The round is chosen: return its changes' numbers, each with the record right after it."""
+        done = [(number, record) for number, _, record in self._under_way]
+        self._under_way.clear()
+        return done
+
+    def take_back(self) -> None:
+        """Put the changes of an aborted round back at the front of the queue."""
+        self._waiting.extendleft((number, change) for number, change, _ in reversed(self._under_way))
+        self._under_way.clear()
+
+    def abandon(self) -> tuple[tuple[int, ...], tuple[int, ...]]:
+        """Drop all changes; return the numbers of those in the round (outcome unknown) and those waiting."""
+        uncertain = tuple(number for number, _, _ in self._under_way)
+        waiting = tuple(number for number, _ in self._waiting)
+        self._under_way.clear()
+        self._waiting.clear()
+        return uncertain, waiting

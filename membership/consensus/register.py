@@ -55,7 +55,6 @@ Modules
 `vote_format`  a vote's encoding on disk
 `proposer`     rounds of one key from one node: prepare, accept, retry, seal, open
 `tally`        the replies to one round
-`changes`      a proposer's pending changes
 `election`     which member tries to become the distinguished proposer of a key, and when
 `registers`    a node's acceptor, proposers and elections, behind one `receive` and `tick`
 `locks`        payloads and changes of named locks

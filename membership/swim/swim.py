@@ -6,7 +6,7 @@ Theory of operation
 -------------------
 Every period a peer probes one other member (`failure_detector`, `membership.probing.roster`). A member that
 answers neither directly nor through relays is suspected, and is declared dead unless it refutes in time
-(`death_timers`). It refutes by raising its incarnation, which no other peer may do (`view.supersedes`).
+(`beliefs`). It refutes by raising its incarnation, which no other peer may do (`view.supersedes`).
 Updates are piggy-backed on messages and also sent between probes (`gossip`). Periodically two peers compare
 their whole state (`sync`). A peer that detects its own slowness waits longer before accusing others
 (`awareness`).
@@ -28,7 +28,7 @@ probe.
 replies may still be unread in the inbox. All timeouts on other peers are then extended by the pause, and our
 health score rises. So a peer that was stopped for ten seconds accuses no one when it resumes.
 
-*Identity.* See `duplicate_ids`. *Partitions.* Silent seeds and dead members are retried indefinitely, one of
+*Identity.* See `identity`. *Partitions.* Silent seeds and dead members are retried indefinitely, one of
 each per `reconnect_period_s`. When one answers, a state exchange shows each side which members the other
 considers dead, and those members refute.
 
@@ -40,7 +40,8 @@ the papers are silent.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 from math import inf
 from typing import assert_never
 
@@ -68,7 +69,6 @@ from membership.swim.messages import (
     SyncState,
 )
 from membership.swim.outgoing import MessageBuilder
-from membership.swim.seeds import Seed, Seeds
 from membership.swim.sync import better_than, sync_period_s
 from membership.swim.table import MemberTable
 from membership.view import Member, Status, View, supersedes
@@ -576,3 +576,59 @@ class Swim:
     def _refuse_if_stopped(self) -> None:
         if self.stopped:
             raise SwimStopped(f"{self.me.id} has not started, has left, or was refused its identity")
+
+
+# -- seeds ----------------------------------------------------------------------------------------------
+#
+# Seed addresses, which are used to join and are retried indefinitely.
+#
+# Once a node answers at a seed's address, the seed counts as answered while that node is in the ring. If the
+# node dies, the address is retried, because it may be the only link to another partition. A seed that has
+# never answered is reported once and retried.
+
+
+@dataclass(slots=True)
+class Seed:
+    """One address.
+
+    Attributes:
+        address: It has the form "host:port".
+        number: It identifies the last `SyncRequest` sent there, and is -1 before the first.
+        node: This node answered there last.
+        announced: The seed's silence has been reported.
+    """
+
+    address: str
+    number: int = -1
+    node: NodeId | None = None
+    announced: bool = False
+
+
+class Seeds:
+    """All seeds of a peer, in the order given, each once."""
+
+    __slots__ = ("_seeds",)
+
+    def __init__(self, addresses: Sequence[str]) -> None:
+        self._seeds = [Seed(address) for address in dict.fromkeys(addresses)]
+
+    def add(self, address: str) -> None:
+        """Take a further seed."""
+        if all(seed.address != address for seed in self._seeds):
+            self._seeds.append(Seed(address))
+
+    def answered(self, number: int, node: NodeId) -> None:
+        """Note that `node` answered the request with this number, if it went to a seed."""
+        for seed in self._seeds:
+            if seed.number == number:
+                seed.node = node
+
+    def heard_from(self, address: str, node: NodeId) -> None:
+        """Note that `node` uses this address, if it is a seed's."""
+        for seed in self._seeds:
+            if seed.address == address:
+                seed.node = node
+
+    def silent(self, is_here: Callable[[NodeId], bool]) -> list[Seed]:
+        """Return the seeds at which no current member is known."""
+        return [seed for seed in self._seeds if seed.node is None or not is_here(seed.node)]

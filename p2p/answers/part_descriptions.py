@@ -10,21 +10,25 @@ This module reads files.
 from __future__ import annotations
 
 import io
+import os
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 from math import inf
+from typing import Any
 
+import xxhash
+
+from mapreduce.records.inputs.positions import PositionedFile
 from mapreduce.records.outputs.part_layouts import layout_in
 from mapreduce.records.outputs.styles import style_of
-from p2p.blocks import block_count
+from p2p.blocks import AFTER_BYTES, block_count
 from p2p.bounds import MAX_BLOCKS
 from p2p.core.service import Effect, Origin, Reply, Service
 from p2p.messages.deliveries import DeliveredPart, DeliveryIs, DescribeParts, HeldPart
-from p2p.storage.file_ranges import FileRange
+from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.io_threads import Step
-from p2p.storage.part_digests import PartFile, block_digests
-from p2p.storage.segments import DamagedSegment
+from p2p.storage.segments import COPY_BYTES, DamagedSegment
 from p2p.storage.store import Store
 from p2p.transport.interface import Connection
 
@@ -146,3 +150,57 @@ def _reading(stored: FileRange, part: HeldPart, style: str) -> Iterator[Delivere
     with io.BufferedReader(PartFile(stored)) as file:
         layout = layout_in(file, style_of(style))
     yield DeliveredPart(size_bytes=stored.length, schema=layout, digests=b"".join(digests))
+
+
+# -- part digests ---------------------------------------------------------------------------------------
+#
+# Finds the digests under which a stored part becomes the blocks of a file (`p2p.files.block_puts`).
+#
+# A reader must be able to verify each block alone, so the record's digest of the whole part is not enough.
+#
+# This module reads files.
+
+
+def block_digests(part: FileRange, digest: bytes, block_bytes: int) -> Iterator[bytes]:
+    """Yield two digests for each block: of the block alone, and of it with the bytes around it.
+
+    Raises:
+        DamagedSegment: after the last block, if the part does not have this digest.
+        OSError: it cannot be read.
+    """
+    whole = xxhash.xxh3_128()
+    for start in range(0, part.length, block_bytes):
+        end = min(part.length, start + block_bytes)
+        alone = xxhash.xxh3_128()
+        body = xxhash.xxh3_128(b"".join(_chunks(part, max(0, start - 1), start)))
+        for chunk in _chunks(part, start, end):
+            for one in (whole, alone, body):
+                one.update(chunk)
+        body.update(b"".join(_chunks(part, end, min(part.length, end + AFTER_BYTES))))
+        yield alone.digest() + body.digest()
+    if whole.digest() != digest:
+        raise DamagedSegment(f"{part.path} is damaged")
+
+
+def _chunks(part: FileRange, start: int, end: int) -> Iterator[bytes]:
+    return read_ranges([FileRange(part.path, part.offset + start, end - start)], COPY_BYTES)
+
+
+class PartFile(PositionedFile):
+    """A part within its segment, as a file of its own."""
+
+    def __init__(self, part: FileRange) -> None:
+        super().__init__()
+        self._part = part
+
+    def _whole_size(self) -> int:
+        return self._part.length
+
+    def readinto(self, buffer: Any) -> int:
+        """Read at the position."""
+        wanted = max(0, min(len(buffer), self._part.length - self._position))
+        with open(self._part.path, "rb", buffering=0) as file:
+            data = os.pread(file.fileno(), wanted, self._part.offset + self._position)
+        buffer[: len(data)] = data
+        self._position += len(data)
+        return len(data)

@@ -17,12 +17,14 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Protocol
 
+from p2p.blocks import RING
 from p2p.chaos.answers import PRINTED, WRITTEN, Answer
 from p2p.chaos.project import Project
 from p2p.chaos.ring import ChaosRing
-from p2p.chaos.ring_files import fetch_ring_files
 from p2p.chaos.scratch import Scratch
 from p2p.client.files import FileClient
+from p2p.files.catalogue import CACHES, INPUTS
+from p2p.files.history import CONFLICTS
 
 OUTPUT = "\0output"  # among a job's words, it stands for the run's output directory
 NO_LIMIT_S = str(30 * 24 * 3600)
@@ -197,3 +199,23 @@ class ScriptProgram:
     def answer(self, run: Run, exit_code: int) -> Answer:
         """Return what the script has printed, and changed in its copy."""
         return run.answer(exit_code, self.project.take_changes(run.folder))
+
+
+# -- ring files -----------------------------------------------------------------------------------------
+#
+# Fetches the files that a run has left on its ring, which are part of its answer.
+
+# Uploads, kept results, checkpoints and the like. Their names differ from run to run.
+_OF_THE_ENGINE = (INPUTS, CACHES, CONFLICTS, ".launches/")
+
+
+def fetch_ring_files(client: FileClient, folder: Path) -> dict[str, Path]:
+    """Copy the user's files into a folder, and return the copies by their `ring:` names."""
+    rows = [row for row in client.files() if not row.name.startswith(_OF_THE_ENGINE)]
+    copies = {}
+    for number, (row, entry) in enumerate(zip(rows, client.listed(rows), strict=True)):
+        copy = folder / f"ring-file-{number}"
+        with copy.open("wb") as file:
+            client.get(entry, file.write)
+        copies[RING + row.name] = copy
+    return copies

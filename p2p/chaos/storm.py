@@ -3,7 +3,7 @@
 Each fault takes the same steps:
 
 1. The turnstile (`p2p.chaos.turnstile`) holds an attempt, so the job cannot end.
-2. The ring is whole (`p2p.chaos.recovery`), so one loss is within the guarantees.
+2. The ring is whole (see "recovery"), so one loss is within the guarantees.
 3. The victim is killed or frozen.
 4. All other peers declare it dead, and the job has a leader. Only now does the turnstile open, up to the next
    fault. So the job has to live with the loss, and cannot outrun it.
@@ -24,16 +24,24 @@ from dataclasses import dataclass, field, replace
 from math import inf
 from random import Random
 
+from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.leader.peer_deaths import FATAL_DEATHS
 from mapreduce.errors import JobError
+from membership.view import Status
 from p2p.chaos.plan import Fault, Role
-from p2p.chaos.recovery import Observer
 from p2p.chaos.ring import ChaosRing
 from p2p.chaos.turnstile import Work
 from p2p.client import process_faults
+from p2p.client.files import FileClient
+from p2p.client.job_client import JobUnknown
 from p2p.client.local_peers import PeerProcess, how_it_ended
-from p2p.messages.jobs import JobView
+from p2p.client.results import ResultGone
+from p2p.errors import PeerError
+from p2p.messages.jobs import JobRow, JobView
+from p2p.messages.questions import AskMembers, MembersAre
+from p2p.reasons import Condition
 from p2p.storage.segments import DamagedSegment, read_header
+from p2p.transport.keys import KeySet
 
 ID_CHARS = 8
 POLL_S = 0.03
@@ -282,3 +290,96 @@ def _described(roles: set[Role], own: list[Work]) -> str:
     if not texts:
         return "which is idle"
     return "which " + " and ".join(filter(None, [", ".join(texts[:-1]), texts[-1]]))
+
+
+# -- recovery -------------------------------------------------------------------------------------------
+#
+# Asks a ring whether it has noticed a loss, and whether it could survive the next one.
+#
+# The guarantees hold for losses one after another if the ring has time to heal between them. So the next
+# fault waits until the ring is *whole*:
+#
+# - every peer sees exactly our peers alive;
+# - every running job has a live leader and all its record keepers, and that leader names no risk;
+# - every part of a finished job and every block of a file has all its copies.
+
+ANSWER_LIMIT_S = 2.0
+
+
+class Observer:
+    """A client of some peers, which should be the whole ring. Close it when they change."""
+
+    def __init__(self, keys: KeySet, peers: Sequence[PeerProcess], replicas: int) -> None:
+        self._ids = {peer.id for peer in peers}
+        self._addresses = [peer.address for peer in peers]
+        self._replicas = replicas
+        self._client = FileClient(keys, self._addresses, timeout_s=ANSWER_LIMIT_S)
+
+    def close(self) -> None:
+        """Hang up."""
+        self._client.close()
+
+    def view(self, job: str) -> JobView | None:
+        """Return a job's state; None if no peer tells."""
+        try:
+            return self._client.view(job)
+        except PeerError:
+            return None
+
+    def disagreement(self) -> str:
+        """Say which peer sees another ring than this one; "" if none does."""
+        questions = [(address, AskMembers(number=0)) for address in self._addresses]
+        for address, answer in zip(self._addresses, self._client.gather(questions, MembersAre), strict=True):
+            if answer is None:
+                return f"the peer at {address} does not answer"
+            present = [member for member in answer.members if member.status.in_ring]
+            if {member.id for member in present} - self._ids:
+                return f"the peer at {address} has not noticed the loss"
+            if {member.id for member in present if member.status is Status.ALIVE} != self._ids:
+                return f"the peer at {address} does not see all others alive"
+        return ""
+
+    def lack_of_leader(self, job: str) -> str:
+        """Say why a job is not led by one of these peers; "" if it is, or has ended."""
+        view = self.view(job)
+        if view is not None and (view.state.is_final or (view.is_fresh and view.leader in self._ids)):
+            return ""
+        return "no peer has taken the job over"
+
+    def weakness(self) -> str:
+        """Say why the ring is not whole; "" if it is."""
+        try:
+            if reason := self.disagreement():
+                return reason
+            listing = self._client.jobs()
+            if listing.silent:
+                return "a peer does not list its jobs"
+            for row in listing.jobs:
+                if reason := self._weakness_of(row):
+                    return reason
+            files = self._client.files()  # an output's raw entry would name a block that no peer holds
+        except (PeerError, JobError) as error:
+            return str(error)
+        is_short = any(file.copies < min(file.replicas, len(self._ids)) for file in files)
+        return "an uploaded file lacks copies" if is_short else ""
+
+    def _weakness_of(self, row: JobRow) -> str:
+        try:
+            if row.state is JobStatus.RUNNING:
+                return self._risk(self._client.view(row.job))
+            parts = self._client.parts(row.job) if row.state is JobStatus.COMMITTED else []
+        except (JobUnknown, ResultGone):  # its script has released it
+            return ""
+        is_short = any(part.attempt and len(part.holders) < self._replicas for part in parts)
+        return "the result of an earlier job lacks copies" if is_short else ""
+
+    def _risk(self, view: JobView) -> str:
+        if view.state.is_final:
+            return "a job has just ended"
+        if len(self._ids.intersection(view.members)) < max(len(view.members), 2 * self._replicas - 1):
+            return "the job lacks a record keeper"
+        if view.condition is Condition.QUEUED:
+            return ""
+        if not view.is_fresh or view.leader not in self._ids:
+            return "the job has no leader"
+        return view.risk

@@ -171,8 +171,7 @@ def get(name: str, output: str | None, no_overwrite: bool, quiet: bool, **given:
     checked before any of it is written, and a file is replaced when all of it is here.
     """
     from p2p.cli.file_progress import FileProgress
-    from p2p.client.storing.fetched_files import whole_file
-    from p2p.client.storing.local_files import fetch_below, path_in, refuse_existing
+    from p2p.client.storing.local_files import fetch_below, path_in, refuse_existing, whole_file
 
     name = ring_name(name)
     with interruptible(), _client(given) as client:

@@ -21,7 +21,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import cached_property, lru_cache, partial
 from typing import Any, BinaryIO, Self
 
 import xxhash
@@ -32,6 +32,7 @@ from mapreduce.errors import Cause
 from mapreduce.records.inputs.value_folders import outputs_around
 from p2p.blocks import (
     AFTER,
+    AFTER_BYTES,
     BEFORE,
     PART_MARK,
     PUT_MARK,
@@ -47,10 +48,8 @@ from p2p.client.file_lookups import FileUnknown
 from p2p.client.file_reading import FileLost, FileReader
 from p2p.client.job_client import JobClient
 from p2p.client.storing.block_sending import BlockSender
-from p2p.client.storing.file_blocks import FileBlocks
 from p2p.client.storing.lanes import Block
 from p2p.client.storing.part_origins import Nearby
-from p2p.client.storing.verified_blocks import VerifiedBlocks
 from p2p.errors import BlocksVanished, FileRefused, PeerError, RingFull
 from p2p.files.catalogue import REMOVAL_KEPT_S, STAGING
 from p2p.files.outputs import with_folder
@@ -486,3 +485,122 @@ def block_segment(
     """Return the header and the body of a block's segment, see `p2p.blocks`."""
     pieces: dict[int, bytes | memoryview] = {WHOLE: data, BEFORE: before, AFTER: after}
     return whole_output(file, FILE_STAGE, block, attempt_of(block), pieces)
+
+
+# -- file blocks ----------------------------------------------------------------------------------------
+#
+# Cuts the source of a put into blocks, each of which is read when it is sent.
+#
+# Reads a file.
+
+
+class FileBlocks:
+    """The blocks of the new file with this id.
+
+    Attributes:
+        digests: It has the digest of each block that was read or is known, by number.
+    """
+
+    def __init__(
+        self, file: str, source: BinaryIO, size_bytes: int, block_bytes: int, nearby: Nearby | None
+    ) -> None:
+        self.file = file
+        self._source = source
+        self._size_bytes = size_bytes
+        self.block_bytes = block_bytes
+        self._nearby = nearby
+        self.digests = {number: one.alone for number, one in enumerate(nearby.digests if nearby else ())}
+
+    @property
+    def count(self) -> int:
+        """The number of blocks."""
+        return block_count(self._size_bytes, self.block_bytes)
+
+    def entry(self, name: str, replicas: int) -> Entry:
+        """Describe the file, once all its digests are known."""
+        return Entry(
+            name=name,
+            version=0,
+            file=self.file,
+            size_bytes=self._size_bytes,
+            block_bytes=self.block_bytes,
+            digests=b"".join(self.digests[number] for number in range(self.count)),
+            replicas=replicas,
+        )
+
+    def block(self, number: int) -> Block:
+        """Return a block whose bytes are to be sent."""
+        return Block(number, partial(self._segment, number))
+
+    def offered(self, number: int) -> Block:
+        """Return a block that goes to the peers which have its bytes already, if any do."""
+        block = self.block(number)
+        nearby = self._nearby
+        if nearby is None:
+            return block
+        before, length, after = self._lengths(number)
+        start = number * self.block_bytes
+        block.origin = nearby.origin(start, start + length)
+        block.may_be_there = block.origin is not None
+        block.targets.extend(block.origin.holders if block.origin else [nearby.address])
+        if nearby.digests:
+            digest = nearby.digests[number].body
+            block.header = header_in_order(self.file, number, before, length, after, digest)
+            block.size_bytes = before + length + after
+        return block
+
+    def _lengths(self, number: int) -> tuple[int, int, int]:
+        """Return how many bytes a block's segment has before the block, in it, and after it."""
+        left = self._size_bytes - number * self.block_bytes
+        length = min(self.block_bytes, left)
+        return min(1, number), length, min(AFTER_BYTES, left - length)
+
+    def _segment(self, number: int) -> tuple[bytes, bytes]:
+        before, length, after = self._lengths(number)
+        self._source.seek(number * self.block_bytes - before)
+        body = self._source.read(before + length + after)
+        digest = xxhash.xxh3_128_digest(memoryview(body)[before : before + length])
+        if len(body) != before + length + after or self.digests.setdefault(number, digest) != digest:
+            raise FileRefused("the file has changed while it was read")
+        return header_in_order(self.file, number, before, length, after, xxhash.xxh3_128_digest(body)), body
+
+
+# -- verified blocks ------------------------------------------------------------------------------------
+#
+# Reads the blocks of a ring file from a local copy, and verifies them against the file's entry.
+#
+# A block is stored with some bytes of its neighbours (`p2p.blocks`), which its own digest does not cover.
+# Jobs read those bytes too, so they are taken from the verified neighbours.
+#
+# Reads a file.
+
+
+class VerifiedBlocks:
+    """The blocks of `entry`, read from a `source` that should have the same content."""
+
+    def __init__(self, entry: Entry, source: BinaryIO) -> None:
+        self._entry = entry
+        self._block = lru_cache(maxsize=3)(partial(_verified, entry, source))  # a block and its neighbours
+
+    def pieces(self, number: int) -> tuple[bytes, bytes, bytes]:
+        """Return a block, the byte before it, and the bytes after it.
+
+        Raises:
+            FileRefused: the source differs from the ring file there.
+        """
+        before = self._block(number - 1)[-1:] if number else b""
+        data = self._block(number)
+        after = b""
+        for following in range(number + 1, self._entry.blocks):
+            after += self._block(following)[: AFTER_BYTES - len(after)]
+            if len(after) == AFTER_BYTES:
+                break
+        return data, before, after
+
+
+def _verified(entry: Entry, source: BinaryIO, number: int) -> bytes:
+    source.seek(number * entry.block_bytes)
+    data = source.read(entry.block_bytes)
+    if xxhash.xxh3_128_digest(data) != entry.digest(number):
+        raise FileRefused(f"{entry.name}: the file has changed while it was read")
+    return data

@@ -14,17 +14,73 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from math import inf
 from typing import Any
 
 from mapreduce.engines.protocol.outcome import JobStatus
+from membership.view import Member
 from p2p.client.connection import MAX_PEERS, PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
-from p2p.client.following import DOUBT_LIMIT_S, Following
-from p2p.client.logs import LogClient
-from p2p.client.results import ResultGone
+from p2p.client.results import PartClient, ResultGone
 from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
+from p2p.messages.jobs import Follow
 from p2p.messages.questions import AskMembers, MembersAre
+
+# -- logs -----------------------------------------------------------------------------------------------
+#
+# Requests for a job's logs. Each peer keeps those of its own tasks, so they go to all members.
+
+MEMBERS_LAST_S = 0.25  # about as long as gossip takes
+
+
+class LogClient(PartClient):
+    """A client that asks for logs; see `Client` for its arguments."""
+
+    _members: tuple[float, tuple[Member, ...]] = (-inf, ())
+
+    def _arrived(self, timeout_s: float) -> list[Any]:
+        """Set logs aside for `arrived_logs`, since they come while other answers are awaited."""
+        messages = super()._arrived(timeout_s)
+        for message in messages:
+            if isinstance(message, q.LogsAre):
+                self._last_logs[message.node] = message
+        return messages
+
+    @cached_property
+    def _last_logs(self) -> dict[str, q.LogsAre]:
+        return {}
+
+    def request_logs(self, address: str, question: q.AskLogs) -> int:
+        """Ask a peer without waiting, and return the number under which `arrived_logs` has its answer."""
+        numbered: q.AskLogs = self._numbered(question)
+        self._send(address, numbered)
+        return numbered.number
+
+    def arrived_logs(self) -> dict[int, q.LogsAre]:
+        """Take each peer's last answer, by its number."""
+        answers = {answer.number: answer for answer in self._last_logs.values()}
+        self._last_logs.clear()
+        return answers
+
+    def known_members(self) -> tuple[Member, ...]:
+        """Return the ring's members as last heard, without waiting; `JobClient.follow` keeps them current."""
+        return self._members[1]
+
+    def members(self) -> tuple[Member, ...]:
+        """Return the ring's members as they were at most `MEMBERS_LAST_S` ago."""
+        if time.monotonic() - self._members[0] > MEMBERS_LAST_S:
+            self._members = time.monotonic(), self.ask_members().members
+        return self._members[1]
+
+    def logs(self, job: str) -> list[q.LogsAre]:
+        """Return what user code of a job has printed, peer by peer."""
+        question = q.AskLogs(number=0, job=job)
+        asked = [(member.address, question) for member in self.members() if member.status.in_ring]
+        return sorted(filter(None, self.gather(asked, q.LogsAre)), key=lambda logs: logs.node)
+
+
+# -- job client -----------------------------------------------------------------------------------------
 
 MIN_ID_CHARS = 4
 CANCEL_WAIT_S = 10.0
@@ -279,3 +335,54 @@ def matching_id(prefix: str, jobs: Sequence[str]) -> str:
     if len(found) > 1 and prefix not in found:
         raise JobUnknown(f"{prefix!r} may be {found[0]} or {found[1]}: give more characters")
     return found[0] if prefix not in found else prefix
+
+
+# -- following ------------------------------------------------------------------------------------------
+#
+# The timers and counts of a client that follows a job; `JobClient` sends and receives.
+#
+# A *denial* is a peer's answer that it does not know the job. A newly started peer knows no jobs, so it takes
+# several denials to make a job unknown. Those of peers that are unsure count only after `DOUBT_LIMIT_S`.
+
+DOUBT_LIMIT_S = 10.0
+
+
+class Following:
+    """The state of one call of `JobClient.follow`. Times are in seconds of the monotonic clock.
+
+    Attributes:
+        question: The client repeats this request to renew its lease.
+        renewed_at: The request was last sent at this time.
+        asked_members_at: The client last asked for the ring's members at this time.
+        answered_at: The last answer from any peer came at this time.
+        silent_since: The client has been waiting for its current peer since this time.
+        denials_left: After this many more denials, the job counts as unknown.
+    """
+
+    def __init__(self, question: Follow, denials: int, now: float) -> None:
+        self.question = question
+        self.renewed_at = -inf
+        self.asked_members_at = -inf
+        self.answered_at = now
+        self.silent_since = now
+        self.denials_left = denials
+        self._doubting_since = now
+
+    def answered(self, now: float) -> None:
+        """Record that the current peer is alive."""
+        self.answered_at = now
+        self.silent_since = now
+
+    def denied(self, now: float, *, is_sure: bool) -> None:
+        """Record that the current peer does not know the job."""
+        if is_sure or now - self._doubting_since >= DOUBT_LIMIT_S:
+            self.denials_left -= 1
+
+    def reset_denials(self, denials: int, now: float) -> None:
+        """Forget all denials, and give unsure peers their time again."""
+        self.denials_left = denials
+        self._doubting_since = now
+
+    def renew_at_once(self) -> None:
+        """Make the request due, because the next peer has no lease yet."""
+        self.renewed_at = -inf

@@ -1,4 +1,4 @@
-"""Finds out which peers answer now, for one that has stopped (`p2p.process.last_copies`).
+"""Finds out which peers answer now, for one that has stopped (`p2p.process.runner`).
 
 Asks peers.
 """

@@ -303,8 +303,7 @@ class Swarm(Ring):
             FileUnknown, FileLost: there is no such file, or no running peer has an intact copy of a block.
             UsageError: `path` cannot be written, or is missing although `name` ends in "/".
         """
-        from p2p.client.storing.fetched_files import whole_file
-        from p2p.client.storing.local_files import fetch_below
+        from p2p.client.storing.local_files import fetch_below, whole_file
 
         name = ring_name(name)
         with self._files() as client:

@@ -1,6 +1,6 @@
 """Tells a job's leader which peers are absent, and which of the job's blocks only they may hold.
 
-A block is *away* if no peer that answers holds it, and a peer that may return (`p2p.files.returning`) has
+A block is *away* if no peer that answers holds it, and a peer that may return (`p2p.files.absences`) has
 reported it. After our own start, the last reports are unknown, so any such peer may hold it. An uploaded
 input (a *blob*, `p2p.blobs`) is not away while its client is still sending it.
 

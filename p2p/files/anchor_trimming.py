@@ -13,8 +13,8 @@ waits while the store has no room for them.
 Why it is safe
 --------------
 A linked block goes only after its copy is verified and synced, so the peer holds the block at every moment.
-After a crash it may have both, and `p2p.files.duplicates` removes the linked one. Unused bytes are given up
-only while the file has all its copies. Nothing moves while a task of this peer reads the file.
+After a crash it may have both, and `p2p.files.block_replicator` removes the linked one. Unused bytes are
+given up only while the file has all its copies. Nothing moves while a task of this peer reads the file.
 
 Reads, writes and removes segments, through the store.
 """

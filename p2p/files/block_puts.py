@@ -7,7 +7,7 @@ it is forwarded to the other holders, and the client is sent the number of copie
 when all blocks have their copies. Repeated requests are answered again, but a block is not written twice.
 
 A header that comes alone, from a client or a peer, may describe bytes that are here in another blob or in
-a part (`p2p.files.blobs.relatives`, `p2p.files.part_blocks`). They are linked, or copied beside the loop.
+a part (`p2p.files.blobs.relatives`, the section "part blocks"). They are linked, or copied beside the loop.
 Meanwhile the client is told that all bytes have arrived. If the copy fails, the upload is forgotten,
 and the client's next question shows that the bytes are needed after all.
 
@@ -36,6 +36,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import pairwise
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -47,22 +48,21 @@ from p2p.blocks import block_key, block_of, is_file_id
 from p2p.bounds import CHUNK_BYTES, MAX_BLOCKS, Recent
 from p2p.core.context import Context
 from p2p.files.blobs.relatives import equal_block
-from p2p.files.part_blocks import link_to_part, ranges_in_part
 from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
+from p2p.messages.files import BlockOrigin
 from p2p.reasons import FileReason
 from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.linked_blocks import Linking
 from p2p.storage.room import StoreFull
 from p2p.storage.segment_writer import SegmentWriter
-from p2p.storage.segments import COPY_BYTES, FILE_STAGE, DamagedSegment, Header, parse_header
+from p2p.storage.segments import COPY_BYTES, FILE_STAGE, DamagedSegment, Header, known_digest, parse_header
 from p2p.storage.store import Store
 from p2p.transfers.chunk_codec import decompress, plain_size
 from p2p.transport.interface import Connection
 
 if TYPE_CHECKING:
     from p2p.files.block_replicator import BlockReplicator
-
 
 MAX_FAILED_PUTS = 256
 MAX_UPLOADS = 128
@@ -413,3 +413,49 @@ def _refusal(error: Exception) -> dict[str, Any]:
     is_full = isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
     reason = f"it cannot be stored: {getattr(error, 'strerror', None) or error}"[:1_000]
     return {"reason": reason, "code": FileReason.FULL if is_full else FileReason.DISK}
+
+
+# -- part blocks ----------------------------------------------------------------------------------------
+#
+# Finds the bytes of an output's block in the result's part that it is cut from.
+#
+# A part is already on as many peers as its file needs. So the peer that publishes it sends each block's
+# header with its `BlockOrigin`, and the part's holders make the block on their own disks. Such a file stays
+# where it is made (`p2p.files.replication`).
+#
+# =======================================  ==============================================================
+# the holder                               the block is
+# =======================================  ==============================================================
+# has the part with the origin's digest    linked to it, unread (`p2p.storage.linked_blocks`)
+# has it otherwise, or cannot link         copied, and verified against the header's digest
+# has restarted since it stored the part   the same
+# lacks it, or its copy fails that check   sent by the publisher, or by the first holder
+# =======================================  ==============================================================
+#
+# *A link has the right bytes.* The publisher has made the header for bytes with the record's digest, and the
+# holder has stored its part under that digest. The attempt's number would not do: the two sides of a cut may
+# have given it to different outputs. A part that has rotted since is found as a rotted block would be.
+
+
+def ranges_in_part(store: Store, origin: BlockOrigin) -> list[FileRange]:
+    """Return where a block's body is on this peer; nothing if its part is not here."""
+    located = store.find(origin.job, origin.stage, origin.attempt)
+    if located is None or any(offset + length > located.length for offset, length in origin.ranges):
+        return []
+    return [FileRange(located.path, located.offset + offset, length) for offset, length in origin.ranges]
+
+
+def link_to_part(store: Store, header: Header, origin: BlockOrigin) -> Linking | None:
+    """Begin to link a block; None if it must be copied or sent. Raises like `Store.find_own`."""
+    if not origin.digest:
+        return None
+    if origin.stage < 0 or store.find_own(origin.job, origin.stage, origin.attempt) is None:
+        return None
+    sources = store.sources(origin.job, origin.stage, (origin.attempt,), ()) or []
+    if origin.digest != (known_digest(sources) or store.body_digest(sources)):
+        return None
+    ranges = ranges_in_part(store, origin)
+    is_one_range = all(one.offset + one.length == following.offset for one, following in pairwise(ranges))
+    if not ranges or not is_one_range or sum(one.length for one in ranges) != header.size:
+        return None
+    return store.links.begin(header, ranges[0].path, ranges[0].offset)

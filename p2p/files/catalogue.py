@@ -21,7 +21,7 @@ a name. And two puts of one name must not both succeed, which this protocol ensu
 
 1. The peer that receives the request (the *coordinator*) claims the name at all current members. A peer
    grants one claim per name at a time, for `CLAIM_S`, and none if the name exists (unless the put replaces
-   it). The grant is on disk before it is sent (`p2p.files.claim_file`). A restarted peer honours it for
+   it). The grant is on disk before it is sent (`p2p.files.name_writing`). A restarted peer honours it for
    `CLAIM_S` from its start.
 2. With grants from a majority of the voters (`p2p.files.voters`), the coordinator writes the entry, with a
    version above all that the granting peers know. With fewer, it releases its grants and reports the reason.

@@ -5,7 +5,7 @@ arrive last, and tasks' outputs would get little of the link. So the copies wait
 behind it fail too: each would take as long to find that out.
 
 A peer that has the same bytes elsewhere is *offered* only the header (`p2p.files.blobs.relatives`,
-`p2p.files.part_blocks`). It reports the new block like any other. If it does not within `OFFER_S`, it gets
+`p2p.files.block_puts`). It reports the new block like any other. If it does not within `OFFER_S`, it gets
 the bytes, also of the copies behind. A block that the peer is fetching for a task is waited for likewise.
 
 Reads segments, through the store.

@@ -21,7 +21,7 @@ from p2p.messages import files as f
 from p2p.transport.interface import Connection
 
 LEAST_BUNDLED: Final = 4
-BUNDLE_BYTES: Final = 60 << 10  # less than a large frame (`p2p.peer.large_frames`)
+BUNDLE_BYTES: Final = 60 << 10  # less than a large frame (`p2p.peer.loop`)
 
 _FIELDS: Final[dict[type, str]] = {
     u.ClaimName: "claims",

@@ -14,7 +14,7 @@ task waits until some peer reports the block that it needs. That does not count 
 
 If no peer supplies a block, the fetch is retried `TRIES` times, since its holders may be starting. Then the
 attempt fails; a running one is killed, whatever its code would catch. If this peer has no room for a block,
-it gives the task back at once (`mapreduce.engines.ring.leader.full_peers`).
+it gives the task back at once (`mapreduce.engines.ring.leader.suitability`).
 
 The first task of a job also waits for the blocks of its side files (`p2p.files.blobs.side_copies`).
 

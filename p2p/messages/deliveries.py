@@ -79,7 +79,8 @@ class DescribeParts(Struct, frozen=True, kw_only=True, array_like=True):
 class DeliveredPart(Struct, frozen=True, kw_only=True, array_like=True):
     """A staged or described part, see `mapreduce.records.outputs.staging.StagedPart`.
 
-    A described one has the `digests` of `p2p.storage.part_digests`, or none if the peer has no sound copy.
+    A described one has the `digests` of `p2p.answers.part_descriptions`, or none if the peer has no sound
+    copy.
     """
 
     size_bytes: UInt

@@ -158,7 +158,7 @@ class PutBlock(Struct, frozen=True, kw_only=True, array_like=True):
 
     `copies` is how many are to be made of it, and `blocks` how many the file has. `compressed` may hold the
     bytes instead of `data`. `is_far`: the client is on another machine. `origin` may come with a
-    header that comes alone (`p2p.files.part_blocks`).
+    header that comes alone (`p2p.files.block_puts`).
     """
 
     number: UInt

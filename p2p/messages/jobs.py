@@ -151,7 +151,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
 class JobRow(Struct, frozen=True, kw_only=True, array_like=True):
     """A line of the list of jobs; `age_s` and `condition` as in `JobView`.
 
-    A job that `is_expired` has failed unseen, and only the history has it (`p2p.traces.history`).
+    A job that `is_expired` has failed unseen, and only the history has it (`p2p.traces.replicator`).
     """
 
     job: Hex

@@ -48,7 +48,7 @@ class Shortfall(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         lacks_majority: No file can be named or removed until peers return, or an operator forgets them.
         files: It is None unless the files were counted.
-        is_counting: Asking again leads to a newer count (`p2p.files.file_counts`).
+        is_counting: Asking again leads to a newer count (`p2p.files.shortfall`).
     """
 
     absent: Most[PeerRow] = ()

@@ -21,6 +21,7 @@ Performs effects: files, processes.
 
 from __future__ import annotations
 
+import heapq
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from math import inf
@@ -29,6 +30,7 @@ from typing import Any, assert_never, get_args
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol import messages as m
+from mapreduce.engines.protocol.failures import blame_disk
 from mapreduce.engines.protocol.lock_protocol import HasLocks, WantLocks
 from mapreduce.system.failpoints import on_hearing
 from membership.bounds import NodeId
@@ -36,6 +38,8 @@ from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from p2p.answers.part_reads import PartReads
+from p2p.blobs import is_blob
+from p2p.blocks import is_file_id
 from p2p.core.data_ports import LinkSaturated, ProbeUnanswered
 from p2p.core.service import Effect, LeftHere, Origin
 from p2p.core.table import Heard
@@ -56,11 +60,11 @@ from p2p.messages.results import AskResultCopies, KeepRecord, Released, TimeIsOv
 from p2p.messages.ring import ClockIs
 from p2p.messages.shares import ShareClosed, SharePacket
 from p2p.messages.shortfall import Shortfall
-from p2p.peer.child_events import route_child_event
 from p2p.peer.handover import Handover
 from p2p.peer.parts import EngineParts
-from p2p.storage.usage import largest_jobs, space_counters
+from p2p.storage.store import Store
 from p2p.tasks import events as t
+from p2p.tasks.child_reports import Sampled
 from p2p.traces.replicator import TraceReplicator
 from p2p.transfers.inbound import Answer, NotReadable, Received, Stored
 from p2p.transfers.link_meter import NO_SESSION
@@ -121,7 +125,7 @@ _LOCKS = frozenset((WantLocks, HasLocks))
 
 
 def _is_routine(message: object) -> bool:
-    """See `p2p.peer.deadline_cache`."""
+    """See `p2p.peer.parts`."""
     if isinstance(message, Received):
         return message.session != NO_SESSION  # a link's measurement has short deadlines
     if isinstance(message, PutBlock | q.ReadPart):
@@ -637,3 +641,83 @@ class PeerEngine:
     def fileno(self) -> int:
         """Return a descriptor that is readable when `pump` has something to do."""
         return self.parts.runner.fileno()
+
+
+# -- child events ---------------------------------------------------------------------------------------
+#
+# Routes what a peer's child processes report to the parts of its engine.
+
+
+def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> None:
+    """Take a child's news of its attempt, or of a job that it has checked."""
+    match event:
+        case t.BatchNews(job=job, attempt=attempt):
+            if event.is_last:
+                parts.locks.attempt_ended(job, attempt, now)
+            parts.extensions.batch_reported(event, now)
+        case t.TaskFinished(job=job, attempt=attempt, output=output):
+            if not parts.worker.is_launch(job):  # no other life may begin before this one is committed
+                parts.locks.attempt_ended(job, attempt, now)
+            parts.queue.perform(parts.worker.on_task_done(job, attempt, output, now))
+        case t.TaskFailed(job=job, attempt=attempt, failure=failure, missing=missing):
+            parts.locks.attempt_ended(job, attempt, now)
+            if parts.store.is_full():
+                failure = blame_disk(failure)
+            parts.extensions.batch_failed(job, attempt, failure, now)
+            parts.queue.perform(
+                parts.worker.on_task_failed(
+                    job, attempt, failure, now, missing=missing, call=event.call, restart=event.restart
+                )
+            )
+        case t.TapeSaved(job=job, attempt=attempt, number=number, output=output):
+            parts.queue.perform(parts.worker.on_task_saved(job, attempt, number, output, now))
+        case t.BatchUndone(job=job, attempt=attempt):
+            parts.locks.attempt_ended(job, attempt, now)
+            parts.extensions.batch_cancelled(job, attempt, now)
+        case t.WorkerLost():
+            pass  # its shared folder has closed
+        case t.WorkerNews() | t.WorkerLeft():
+            parts.extensions.worker_said(event)
+        case t.LockAsked():
+            parts.locks.asked(event, now)
+        case t.BlockWanted():
+            parts.ring_inputs.bring(event, now)
+        case t.Status(job=job, text=text):
+            parts.worker.on_task_status(job, text[:1024])
+        case t.RestOffered(job=job, attempt=attempt):
+            parts.queue.perform(parts.worker.on_rest_offered(job, attempt, now))
+        case t.TemplateLost(text=text):
+            parts.context.warn(text)
+        case Sampled():
+            if not parts.extensions.takes_samples(event):
+                parts.worker.on_task_progress(event.job, event.attempt, event.live, event.stacks)
+        case t.Checked(job=job, error=error, write_error=write_error):
+            parts.vetting.checked(job, error, write_error)
+        case _:
+            assert_never(event)
+
+
+# -- usage ----------------------------------------------------------------------------------------------
+#
+# Says what takes a store's space, for `ringreduce df`, the dashboard and the metrics.
+
+MAX_JOBS = 64
+
+
+def space_counters(store: Store) -> dict[str, int]:
+    """Return the bytes of each kind. Results include the inputs and outputs of running jobs."""
+    spare_files = (key for key in store.spares.in_store if not is_blob(key) and is_file_id(key))
+    file_bytes = max(0, store.file_bytes_held - sum(map(store.job_bytes, spare_files)))
+    spare_bytes = store.spare_bytes()
+    return {
+        "files_bytes": file_bytes,
+        "results_bytes": max(0, store.bytes_held - file_bytes - spare_bytes),
+        "spare_bytes": spare_bytes + store.spares.outside_bytes,
+        "free_bytes": store.room_bytes(),
+    }
+
+
+def largest_jobs(store: Store) -> tuple[tuple[str, int], ...]:
+    """Return the largest jobs that are not spare, each with its bytes."""
+    jobs = (job for job in store.jobs if not is_file_id(job) and job not in store.spares)
+    return tuple((job, store.job_bytes(job)) for job in heapq.nlargest(MAX_JOBS, jobs, key=store.job_bytes))

@@ -42,6 +42,7 @@ from p2p.messages.relay import AskRelay, Relayed
 from p2p.messages.shares import ShareClosed, SharePacket
 from p2p.storage.mounts import unmount_below
 from p2p.tasks import events as t
+from p2p.tasks.child_reports import Sampled
 from p2p.transport.interface import Connection
 
 if TYPE_CHECKING:
@@ -173,7 +174,7 @@ class Extensions(JobPart):
         if self.calls:
             self.calls.host.reported(event.job, event.attempt, event.news, now)
 
-    def takes_samples(self, event: t.Sampled) -> bool:
+    def takes_samples(self, event: Sampled) -> bool:
         """Return whether the attempt is a batch, whose client then gets the samples."""
         if self.calls is None:
             return False

@@ -23,9 +23,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import InitVar, dataclass
 from math import inf
-from typing import assert_never
+from typing import Any, Final, assert_never, get_args
+
+import xxhash
 
 from mapreduce.engines.protocol.messages import Offer
+from mapreduce.engines.ring.replicas.closed_ports import is_left_out, is_slow
 from membership.bounds import NodeId
 from membership.consensus.messages import Accept, Birth, Promise
 from membership.swim.effects import (
@@ -40,7 +43,9 @@ from membership.swim.effects import (
     SeedSilent,
     Send,
 )
+from membership.swim.messages import Message
 from membership.swim.swim import Swim
+from membership.view import Member
 from p2p.bounds import Recent
 from p2p.core.service import Effect, EngineService, Origin, Reply, Say, Service
 from p2p.errors import (
@@ -61,11 +66,10 @@ from p2p.messages.wire import MAX_CONTROL_BYTES, Envelope, WireFormat, speaking_
 from p2p.peer.cut_off import CUT_OFF, REFUSED_MEANWHILE, OtherReleases
 from p2p.peer.draining import Draining
 from p2p.peer.forwarding import FORWARD_ROOM, Forward, Forwarding
-from p2p.peer.large_frames import LargeFrames, frame_in
-from p2p.peer.membership_service import MembershipService
 from p2p.peer.ring_queries import RingQueries, describe
-from p2p.peer.turns import Turns
-from p2p.transport.addresses import bulk_address
+from p2p.transfers.chunk_codec import compress, decompress
+from p2p.transfers.pace import SLOWEST_BYTES_PER_S
+from p2p.transport.addresses import bulk_address, host_of
 from p2p.transport.gate import FrameGate, worth_telling
 from p2p.transport.interface import (
     NOBODY_THERE,
@@ -229,7 +233,7 @@ class Peer:
         self._perform(self.engine.pump(arrivals, now), now)
 
     def _take_frame(self, arrival: BulkArrival, now: float) -> bool:
-        """Take a bulk message if it holds a control frame (`p2p.peer.large_frames`)."""
+        """Take a bulk message if it holds a control frame (see "large frames")."""
         frame = frame_in(arrival)
         if frame is not None:
             self._take(frame, now)
@@ -567,3 +571,164 @@ def _routes(services: Iterable[Service]) -> dict[type, Service]:
             assert message not in routes, f"two services handle {message.__name__}"
             routes[message] = service
     return routes
+
+
+# -- membership service ---------------------------------------------------------------------------------
+#
+# Adapts `membership.swim.swim.Swim` to the service interface of the peer's loop.
+
+
+class MembershipService(Service):
+    """Runs a `Swim` as a service."""
+
+    handles = frozenset(get_args(Message))
+
+    def __init__(self, swim: Swim) -> None:
+        self._swim = swim
+
+    def start(self, now: float) -> Sequence[Effect]:
+        """See `Service.start`."""
+        return self._swim.start(now)
+
+    def receive(self, message: Any, origin: Origin, now: float) -> Sequence[Effect]:
+        """See `Service.receive`."""
+        return self._swim.receive(message, origin.node, now)
+
+    def tick(self, now: float) -> Sequence[Effect]:
+        """See `Service.tick`."""
+        return self._swim.tick(now)
+
+    def next_deadline(self) -> float:
+        """See `Service.next_deadline`."""
+        return self._swim.next_deadline()
+
+
+# -- turns ----------------------------------------------------------------------------------------------
+#
+# How long the turns of the peer's loop take, and what the longest one was busy with.
+#
+# A *turn* is one pass through the loop.
+#
+# During a turn the peer reads no messages. After a few seconds clients give up on it and other peers suspect
+# it. Long work must therefore be split into steps, and these measurements show whether it is.
+#
+# CPU contention also makes turns long.
+
+LONG_TURN_S = 0.5
+
+
+class Turns:
+    """Measures the turns of one loop.
+
+    Args:
+        log: It is told of each turn above `LONG_TURN_S`.
+
+    Attributes:
+        clock: It returns monotonic seconds, and is set when the loop starts to run.
+    """
+
+    def __init__(self, log: Callable[[str], None]) -> None:
+        self.clock: Callable[[], float] = float
+        self._log = log
+        self._began_at = 0.0
+        self._at = 0.0
+        # The longest step of this turn.
+        self._step_s = 0.0
+        self._step = ""
+        self._longest_s = 0.0
+        self._longest = ""
+
+    def begin(self) -> None:
+        """A turn begins."""
+        self._began_at = self._at = self.clock()
+        self._step_s = 0.0
+
+    def did(self, step: str) -> None:
+        """Name what was done since the last call."""
+        now = self.clock()
+        if now - self._at > self._step_s:
+            self._step_s = now - self._at
+            self._step = step
+        self._at = now
+
+    def end(self) -> None:
+        """The turn is over."""
+        took_s = self._at - self._began_at
+        if took_s > self._longest_s:
+            self._longest_s = took_s
+            self._longest = self._step
+        if took_s > LONG_TURN_S:
+            self._log(f"heard nothing for {took_s:.2f} s: {self._step} took {self._step_s:.2f} s")
+
+    def counters(self) -> Mapping[str, int]:
+        """Return the longest turn, once by itself and once under the name of its longest step."""
+        if not self._longest:
+            return {}
+        longest_ms = round(self._longest_s * 1000)
+        return {"longest_turn_ms": longest_ms, f"longest_turn_{self._longest}_ms": longest_ms}
+
+
+# -- large frames ---------------------------------------------------------------------------------------
+#
+# Sends large control frames between machines over the data connection, compressed.
+#
+# Theory
+# ------
+# A connection delivers in order. On a slow link, a frame of half a megabyte (a sample of keys, a spec, a
+# job's record) would hold up the pings and votes behind it for seconds, and the peer would be declared dead.
+# So such frames go to the bulk inbox, as a message of two parts: a mark and the frame. Small frames may
+# overtake them, which every protocol between peers allows for.
+#
+# =====================  =====================================  ==============================================
+# link                   goes aside from                        if the data connection takes no more
+# =====================  =====================================  ==============================================
+# one end is `SLOW`      `LARGE_IF_SLOW_BYTES`; a repeat that   dropped: the sender repeats it, or sends newer
+#                        may still be on its way is dropped     state
+# other machines         `LARGE_BYTES`                          the control connection
+# =====================  =====================================  ==============================================
+#
+# Nothing goes aside within one machine, or while a data port of either end is closed.
+
+LARGE_BYTES: Final = 64 << 10
+LARGE_IF_SLOW_BYTES: Final = 8 << 10
+PLAIN = b"frame"
+COMPRESSED = b"packed frame"
+
+
+class LargeFrames:
+    """The large frames that one peer sends."""
+
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._on_its_way: dict[tuple[str, int, int], float] = {}  # until when, by receiver, session and hash
+
+    def take(self, me: Member, to: Member | None, frame: bytes, now: float) -> bool:
+        """Send a frame aside or drop it; False if it is to take the control connection."""
+        if len(frame) < LARGE_IF_SLOW_BYTES or to is None:
+            return False
+        address = bulk_address(to)
+        is_slow_link = is_slow(me) or is_slow(to)
+        if not address or host_of(to.address) == host_of(me.address) or is_left_out(me) or is_left_out(to):
+            return False
+        if not is_slow_link and len(frame) < LARGE_BYTES:
+            return False
+        self._on_its_way = {key: until for key, until in self._on_its_way.items() if until > now}
+        key = to.id, to.session, xxhash.xxh3_64_intdigest(frame)
+        if key in self._on_its_way:
+            return True
+        compressed = compress(frame)
+        is_sent = self._transport.send_bulk(
+            address, (COMPRESSED, compressed) if compressed else (PLAIN, frame)
+        )
+        if is_sent and is_slow_link:
+            self._on_its_way[key] = now + len(compressed or frame) / SLOWEST_BYTES_PER_S
+        return is_sent or is_slow_link
+
+
+def frame_in(arrival: BulkArrival) -> Arrival | None:
+    """Return the control frame that a bulk message holds, if any. A malformed one is empty."""
+    if len(arrival.parts) != 2 or arrival.parts[0] not in (PLAIN, COMPRESSED):
+        return None
+    mark, data = arrival.parts
+    frame = decompress(data, MAX_CONTROL_BYTES) if mark == COMPRESSED else bytes(data)
+    return Arrival(frame, arrival.role, None, arrival.remote)

@@ -11,6 +11,7 @@ import random
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from math import inf
 from pathlib import Path
 
 from mapreduce.engines.protocol.config import JobsConfig
@@ -46,10 +47,10 @@ from p2p.files.blobs.extent_copies import ExtentCopies
 # ruff: noqa: PLW0108 - a lambda looks up a part that does not exist yet when it is made
 from p2p.files.blobs.side_copies import SideCopies
 from p2p.files.blobs.table_copies import TableCopies
+from p2p.files.catalogue import LAUNCHES, Catalogue
 from p2p.files.job_room import JobRoom
 from p2p.files.listings import Listings
 from p2p.files.name_files import NameFiles
-from p2p.files.saved_files import saved_bytes
 from p2p.files.service import RingFiles
 from p2p.files.split_holders import locate_splits
 from p2p.files.task_inputs import RingInputs
@@ -73,7 +74,6 @@ from p2p.jobs.submitting.packages import JobPackages
 from p2p.jobs.submitting.submissions import JobSubmissions, OpenSubmissions
 from p2p.jobs.submitting.vetting import JobVetting
 from p2p.messages.keys import JOB_KEY
-from p2p.peer.deadline_cache import DeadlineCache
 from p2p.peer.effects import EffectPerformer
 from p2p.peer.extensions import Extensions
 from p2p.storage.job_files import JobFiles
@@ -469,3 +469,62 @@ class EngineParts:
             return ""
         self.outcomes.tell(job, sender, self.ticked_at)
         return "the job has ended"
+
+
+# -- deadline cache -------------------------------------------------------------------------------------
+#
+# Lets routine turns skip the search for the engine's next deadline.
+#
+# A *routine* input is a direct call, a chunk of a transfer, or a chunk's acknowledgement. Asking every part
+# takes a quarter of such a turn, and these inputs seldom change the answer. So it is reused for `REUSE_S`,
+# and the loop wakes by then to ask again. A deadline that they do create, such as for a lock or a fetch, is
+# therefore met at most that late. Any other message or report ends the reuse, as does the end of a transfer.
+#
+# A turn that has reached the last deadline needs no search before its tick. At worst that tick is idle.
+
+REUSE_S = 0.02
+
+
+class DeadlineCache:
+    """Remembers what `search` has returned."""
+
+    def __init__(self, search: Callable[[], float]) -> None:
+        self._search = search
+        self._due_at = -inf  # the deadline, or the end of its reuse
+        self._routine_at: float | None = None
+        self._found = inf
+        self._is_reached = False
+
+    def note_turn(self, now: float) -> None:
+        """The loop takes a turn."""
+        self._is_reached = self._found <= now
+
+    def note_input(self, now: float, *, is_routine: bool) -> None:
+        """The engine has taken an input."""
+        if is_routine:
+            self._routine_at = now
+        else:
+            self._due_at = -inf
+
+    def deadline(self) -> float:
+        """Return when to look again. Only the first answer after a turn's inputs can be an old one."""
+        now = self._routine_at
+        self._routine_at = None
+        if self._is_reached:
+            self._is_reached = False
+            return self._found
+        if now is not None and now < self._due_at:
+            return self._due_at
+        found = self._found = self._search()
+        self._due_at = -inf if now is None else min(found, now + REUSE_S)
+        return found
+
+
+# -- saved files ----------------------------------------------------------------------------------------
+#
+# What the catalogue says of the files that a launched script has saved.
+
+
+def saved_bytes(catalogue: Catalogue, job: str) -> int:
+    """Return the size of a script's saved files that stay until they are fetched or removed."""
+    return sum(entry.size_bytes for entry in catalogue.entries(f"{LAUNCHES}{job}/") if not entry.expires_at_s)

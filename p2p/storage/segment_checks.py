@@ -1,7 +1,7 @@
 """Reads a store's segments to find damage, and takes back those that prove intact.
 
 A segment that fails a check is set aside (`p2p.storage.suspects`). The intact files of a damaged pack are
-copied into a smaller one (`p2p.storage.pack_salvage`).
+copied into a smaller one (see "pack salvage").
 
 This module reads and writes files.
 """
@@ -9,9 +9,12 @@ This module reads and writes files.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator, Iterator, Sequence
+import os
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, BinaryIO
+from typing import TYPE_CHECKING, BinaryIO, Final
+
+import xxhash
 
 from mapreduce.bitmaps import is_set
 from mapreduce.system.link_names import file_of
@@ -22,7 +25,6 @@ from p2p.storage.disk import is_want_of_ours
 from p2p.storage.entries import WHOLE
 from p2p.storage.io_threads import LEAST_BYTES, NO_THREADS, IoThreads
 from p2p.storage.linked_names import is_linked
-from p2p.storage.pack_salvage import intact_files
 from p2p.storage.packed_blocks import PACK_ATTEMPT, files_in
 from p2p.storage.segments import (
     COPY_BYTES,
@@ -203,3 +205,45 @@ class SegmentChecks:
                 if finding is Finding.DAMAGED:
                     raise DamagedSegment(f"{path} is damaged")
                 yield SYNCING if finding is Finding.PENDING else COPY_BYTES
+
+
+# -- pack salvage ---------------------------------------------------------------------------------------
+#
+# Finds the intact files in a suspect copy of a pack (`p2p.packs`, `p2p.storage.suspects`).
+#
+# A pack's segment has one digest, but each file has another in its name's entry. The files that match those
+# make a smaller copy, as after a trim. The others are then repaired loose, so two copies that are damaged in
+# different files lose nothing.
+#
+# *Why damage cannot spread.* The new segment is built from the very bytes that were compared.
+#
+# This module reads files.
+
+CHUNK_BYTES: Final = 64 << 10
+MAX_FAILED_READS: Final = 3  # each may stall the disk
+
+
+def intact_files(path: str, header: Header, digests: Mapping[int, bytes]) -> dict[int, bytes]:
+    """Return by index the files that have these digests; raises `OSError` if the pack cannot be opened."""
+    body = _readable_body(path, header)
+    files = {one.partition: bytes(body[one.offset : one.offset + one.length]) for one in header.entries}
+    return {
+        index: data for index, data in files.items() if xxhash.xxh3_128_digest(data) == digests.get(index)
+    }
+
+
+def _readable_body(path: str, header: Header) -> bytearray:
+    """Return a segment's body, with zeros for what cannot be read."""
+    body = bytearray(header.size)
+    failures = 0
+    with open(path, "rb", buffering=0) as file:
+        for start in range(0, header.size, CHUNK_BYTES):
+            try:
+                chunk = os.pread(file.fileno(), CHUNK_BYTES, header.bytes_before + start)
+            except OSError:
+                failures += 1
+                if failures == MAX_FAILED_READS:
+                    break
+            else:
+                body[start : start + len(chunk)] = chunk
+    return body

@@ -24,19 +24,19 @@ import os
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Sequence
 from functools import partial
+from math import inf
 from typing import Final
 
 from mapreduce.packing.specs.bounds import FIRST_TAPE_STAGE
+from mapreduce.system.failpoints import failpoint
 from mapreduce.system.link_names import file_of
 from p2p.blobs import CACHE_BYTES
-from p2p.storage.adoption import adopt, is_adoptable
 from p2p.storage.body_checks import Finding
-from p2p.storage.disk import LOW_FREE_BYTES, Disk, make_folder
+from p2p.storage.disk import LOW_FREE_BYTES, Disk, is_want_of_ours, make_folder, write_all
 from p2p.storage.entries import WHOLE
 from p2p.storage.file_ranges import read_ranges
 from p2p.storage.freed_runs import FreedRuns
 from p2p.storage.io_threads import NO_THREADS, IoThreads
-from p2p.storage.late_syncs import LateSyncs
 from p2p.storage.linked_blocks import LinkedBlocks
 from p2p.storage.linked_names import is_anchor, is_linked
 from p2p.storage.removals import IN_PLACE, Removals
@@ -46,6 +46,7 @@ from p2p.storage.segment_index import Gone, SegmentIndex
 from p2p.storage.segment_writer import SegmentWriter
 from p2p.storage.segments import (
     COPY_BYTES,
+    HEAD_BYTES,
     Covers,
     DamagedSegment,
     EntrySource,
@@ -53,6 +54,7 @@ from p2p.storage.segments import (
     Located,
     are_digested,
     describing,
+    head_of,
     heading,
     parse_header,
     ranges_of,
@@ -266,7 +268,7 @@ class Store(SegmentIndex):
     ) -> Generator[int, None, None]:
         """Store this peer's own outputs. Closing the generator early leaves nothing behind.
 
-        They are copied unless their file can become a segment (`p2p.storage.adoption`).
+        They are copied unless their file can become a segment (see "adoption").
 
         Yields:
             How many bytes were read, now and then; `SYNCING` while it only waits for the disk.
@@ -587,3 +589,134 @@ class Store(SegmentIndex):
             pass
         except OSError as error:  # it goes on taking space, and is found again when the peer starts again
             self.unremoved = f"{path}: {error.strerror or error}"
+
+
+# -- adoption -------------------------------------------------------------------------------------------
+#
+# Lets the store take over a task's output file as a segment (`p2p.storage.segments`), without copying it.
+#
+# Theory
+# ------
+# When a child writes a file that holds only one attempt's output, it leaves the first `HEAD_BYTES` free. If
+# this peer is to store the output, it appends the header, fills in the head and hard-links the file into the
+# store. The original name is removed when the attempt is settled; until then pushes to other peers read from
+# it. The file is never written again: it is adopted once, and any further ranges needed later are copied.
+#
+# A map task's file holds all partitions, but this peer may store only some, as when its disk is tight. If it
+# needs less than `LEAST_NEEDED` of the file, it copies those bytes, since the rest would waste space.
+#
+# This module writes files.
+
+LEAST_NEEDED: Final = 7 / 8
+
+
+def is_adoptable(sources: Sequence[EntrySource]) -> bool:
+    """Return whether the file that contains these sources may become a segment."""
+    if not sources or any(source.own is None for source in sources):
+        return False
+    path = sources[0].path
+    if any(source.path != path for source in sources):
+        return False
+    try:
+        found = os.stat(path)
+    except OSError:
+        return False  # the reader will report the error
+    wanted_bytes = sum(source.entry.length for source in sources)
+    return found.st_nlink == 1 and wanted_bytes >= LEAST_NEEDED * (found.st_size - HEAD_BYTES)
+
+
+def adopt(path: str, header: bytes, parsed: Header, segment: str) -> bool:
+    """Make a file a segment.
+
+    Args:
+        header: These bytes come from `p2p.storage.segments.heading`, and `parsed` is their parsed form.
+        segment: The file gets this name in the store.
+
+    Returns:
+        False if the file has been adopted meanwhile, or an adoption was attempted before.
+
+    Raises:
+        OSError: the file system does not support hard links, or is full or broken. The output in the file is
+            unchanged.
+    """
+    with open(path, "r+b", buffering=0) as file:
+        found = os.fstat(file.fileno())
+        if found.st_nlink != 1 or found.st_size != HEAD_BYTES + parsed.size or any(file.read(HEAD_BYTES)):
+            return False
+        file.seek(found.st_size)
+        write_all(file, header)
+        file.seek(0)
+        write_all(file, head_of(header))
+    failpoint("store.adopt")
+    os.link(path, segment)
+    failpoint("store.adopted")
+    return True
+
+
+# -- late syncs -----------------------------------------------------------------------------------------
+#
+# Syncs tapes some seconds after they are stored, so that no fragment and no retry waits for the disk.
+#
+# A tape holds the results of slow calls (`mapreduce.tasks.division`). One that replaces none has about a
+# minute of them at most, so it may be acknowledged first: a power cut within `DELAY_S` costs only that. A
+# tape that is dropped sooner is never synced.
+#
+# This module opens files. Time comes in as `now`.
+
+DELAY_S: Final = 10.0
+# A sync that some peer waits for queues behind at most so many, and each holds a descriptor.
+MAX_UNDER_WAY: Final = 32
+
+
+class LateSyncs:
+    """The segments of one store that count before they are durable.
+
+    Args:
+        is_held: It says whether the store still has the segment at a path.
+        lost: It is called with the path of a segment that cannot be synced.
+    """
+
+    def __init__(self, syncs: Syncs, is_held: Callable[[str], bool], lost: Callable[[str], None]) -> None:
+        self._syncs = syncs
+        self._is_held = is_held
+        self._lost = lost
+        self._gathered: list[str] = []
+        self._gathered_until = inf
+        self._due: deque[str] = deque()
+        self._under_way: deque[Syncing] = deque()
+
+    def add(self, path: str) -> None:
+        """Have a stored segment synced soon."""
+        self._gathered.append(path)
+
+    def tick(self, now: float) -> None:
+        """Collect the syncs that have ended, and begin those that are due."""
+        if self._gathered:
+            self._gathered_until = min(self._gathered_until, now + DELAY_S)
+        if now >= self._gathered_until:
+            self._due += self._gathered
+            self._gathered, self._gathered_until = [], inf
+        self._take_ended()
+        while self._due and len(self._under_way) < MAX_UNDER_WAY and self._begin(self._due[0]):
+            self._due.popleft()
+            self._take_ended()
+
+    def _begin(self, path: str) -> bool:
+        """Return False if this process lacks descriptors or memory, so that a later tick must try again."""
+        if not self._is_held(path):
+            return True
+        try:
+            one = Syncing(open(path, "rb", buffering=0), path)  # noqa: SIM115 - closed when it is synced
+        except OSError as error:
+            if is_want_of_ours(error):
+                return False
+            self._lost(path)
+            return True
+        self._under_way.append(one)
+        self._syncs.begin(one)
+        return True
+
+    def _take_ended(self) -> None:
+        while self._under_way and self._under_way[0].is_over:
+            if (one := self._under_way.popleft()).error is not None:
+                self._lost(one.path)

@@ -9,7 +9,7 @@ suspect leaves the index, is logged, and keeps its file. It counts as no copy, s
 a suspect                                                then
 =======================================================  ==================================================
 passes a later check of every byte                       it returns to the index
-is a pack, some of whose files match their names         those are copied (`p2p.storage.pack_salvage`)
+is a pack, some of whose files match their names         those are copied (`p2p.storage.segment_checks`)
 has its contents arrive here again, verified             it is deleted
 belongs to a job or a stage that is dropped              it is deleted
 is of a removed file; or damaged, and repaired on peers  it is deleted (`p2p.files.suspect_review`)

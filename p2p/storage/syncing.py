@@ -5,7 +5,7 @@ Theory
 Whatever a `put`, a `submit` or a finished job reports as done must survive a power cut of all peers. Blocks,
 specs and parts of results are therefore synced before their copy counts. So is whatever replaces the tapes of
 a slow task, since it may stand for days of calls; its sender says so (`syncs_first`). Other tapes are synced
-some seconds later (`p2p.storage.late_syncs`), and other map outputs never. After a power cut, damaged ones
+some seconds later (`p2p.storage.store`), and other map outputs never. After a power cut, damaged ones
 are detected by their digests, removed and recomputed.
 
 Syncing a large file is slow and must not block the peer's loop, so `SyncThread` uses a separate thread. It

@@ -3,7 +3,7 @@
 Theory
 ------
 What an attempt wrote is an *output*: files in the job's work directory and each partition's range in
-them. A file of its own begins with room for a segment's head (`p2p.storage.adoption`).  It is the source of
+them. A file of its own begins with room for a segment's head (`p2p.storage.store`).  It is the source of
 pushes until the leader has settled the attempt (`release`); then a file of its own is removed, and what is
 in a file that several attempts share goes with the stage.
 

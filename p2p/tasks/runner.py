@@ -37,6 +37,7 @@ from mapreduce.fragments import RestRequest
 from mapreduce.needs import CPU
 from mapreduce.plan import LAUNCH_STEP
 from mapreduce.system.resources import Resources
+from mapreduce.system.stop_pipe import Stop, ask_to_stop, is_listening
 from mapreduce.tasks.common.orders import (
     LockAnswer,
     ScriptAnswer,
@@ -51,7 +52,6 @@ from membership.view import Member
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.segments import EntrySource
 from p2p.storage.store import Store
-from p2p.tasks.call_workers import CallWorkers
 from p2p.tasks.child_events import ChildEvents
 from p2p.tasks.damage_checks import CHECK_PAUSE_S, DamageChecks
 from p2p.tasks.dispatcher import Dispatcher
@@ -65,7 +65,6 @@ from p2p.tasks.order_queues import OrderQueues, Run
 from p2p.tasks.orders import CannotBegin, TaskOrders
 from p2p.tasks.outputs import TaskOutputs
 from p2p.tasks.preloading import Preloading
-from p2p.tasks.stopping_scripts import StoppingScripts
 
 CHECK_TIMEOUT_S = 600.0  # large libraries take minutes to import from a cold or remote disk
 # Letting a short attempt finish is cheaper than replacing its child. Checked at each `pump`.
@@ -395,3 +394,94 @@ class TaskRunner:
             is_unwanted = run is not None and run.is_cancelled and not child.killed_for
             if is_unwanted and time.monotonic() - child.busy_since >= CANCELLED_GRACE_S:
                 self._executor.kill(child, "its attempt is not wanted any more")
+
+
+# -- call workers ---------------------------------------------------------------------------------------
+#
+# The processes that have run the calls of one client's channel, and how they end with it.
+#
+# This module ends processes.
+
+
+class CallWorkers:
+    """The workers of direct calls on one peer. A `caller` is the id of a channel."""
+
+    def __init__(self, executor: ChildPool) -> None:
+        self._executor = executor
+
+    def exist(self, caller: int) -> bool:
+        """Whether any has not ended yet."""
+        return bool(self._of(caller))
+
+    def have_exit_work(self, caller: int) -> bool:
+        """Whether any has threads or finalizers to finish."""
+        return any(child.has_exit_work for child in self._of(caller))
+
+    def dismiss(self, caller: int) -> None:
+        """Let the idle ones exit."""
+        for child in self._of(caller):
+            if not child.orders and not child.killed_for:
+                self._executor.dismiss(child)
+
+    def kill(self, caller: int) -> None:
+        """End all at once, also those that are exiting."""
+        for child in self._of(caller):
+            child.exit_timeout_s = 0.0
+            if child.orders:
+                child.kill(child.killed_for or "its pool was terminated")
+            else:
+                self._executor.dismiss(child)
+
+    def _of(self, caller: int) -> list[Child]:
+        return [child for child in self._executor.children if child.caller == caller]
+
+
+# -- stopping scripts -----------------------------------------------------------------------------------
+#
+# Gives launched scripts time to save their files, before their job is dropped or this peer leaves.
+
+SAVE_LIMIT_S = 3600.0  # a life gives up by itself if the ring refuses its files; this ends one that hangs
+
+
+class StoppingScripts:
+    """The scripts on one peer that may have files to save.
+
+    Their side is `p2p.extensions.each_and_launch.client.saver`.
+    """
+
+    def __init__(self) -> None:
+        self._directories: dict[str, str] = {}
+        self._drop_at: dict[str, float] = {}
+
+    def add(self, job: str, work_directory: str) -> None:
+        """A life of this job is about to begin here."""
+        self._directories[job] = work_directory
+
+    def delays_drop(self, job: str, now: float) -> bool:
+        """Tell a job's life that the job has ended. If it saves its files, `due` names the job afterwards."""
+        if job not in self._directories:
+            return False
+        drop_at = self._drop_at.setdefault(job, now + SAVE_LIMIT_S)
+        if now < drop_at and ask_to_stop(self._directories[job], Stop.JOB_ENDED):
+            return True
+        del self._directories[job]
+        del self._drop_at[job]
+        return False
+
+    def due(self, now: float) -> list[str]:
+        """Return the jobs whose drop need not wait any longer."""
+        return [
+            job
+            for job, drop_at in self._drop_at.items()
+            if now >= drop_at or not is_listening(self._directories[job])
+        ]
+
+    def announce_leave(self) -> None:
+        """Tell all lives that this peer leaves."""
+        for directory in self._directories.values():
+            ask_to_stop(directory, Stop.PEER_LEAVES)
+
+    @property
+    def have_saved(self) -> bool:
+        """Whether no life has files left to save."""
+        return not any(map(is_listening, self._directories.values()))

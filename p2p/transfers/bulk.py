@@ -61,12 +61,14 @@ This module reads files.  Time comes in as `now`.
 from __future__ import annotations
 
 import os
+from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable, Generator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import InitVar, dataclass, field
 from functools import partial
+from itertools import accumulate
 from math import inf
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgpack
 
@@ -75,7 +77,7 @@ from mapreduce.system.failpoints import failpoint
 from mapreduce.system.link_names import file_of
 from membership.bounds import NodeId
 from p2p.storage.body_checks import DamagedOutput
-from p2p.storage.file_ranges import FileRange
+from p2p.storage.file_ranges import FileRange, read_ranges
 from p2p.storage.io_threads import Step
 from p2p.storage.room import is_lack_of_room
 from p2p.storage.segments import (
@@ -88,10 +90,9 @@ from p2p.storage.segments import (
 )
 from p2p.storage.store import Store
 from p2p.storage.syncing import SYNCING
-from p2p.transfers.chunks import Body, Chunk
+from p2p.transfers.chunk_codec import compress
 from p2p.transfers.compression import Delivered
 from p2p.transfers.inbound import Answer, Inbound, NotReadable, Received, Stored
-from p2p.transfers.link_speed import LinkSpeed
 from p2p.transfers.pace import WINDOW_BYTES, Flight, Pace
 from p2p.transfers.repair_budget import RepairBudget
 from p2p.transfers.short_circuit import LEAST_OFFERED_BYTES, MAX_OFFERED_RANGES, is_tellable
@@ -709,3 +710,118 @@ class Bulk:
         """Remove partially received segments."""
         self._unprepare(lambda _: True)
         self.inbound.close()
+
+
+# -- chunks ---------------------------------------------------------------------------------------------
+#
+# Cuts a transfer's body into chunks, and reads them.
+#
+# A chunk is read by its offset, from files that it opens itself. So several threads can read and compress the
+# chunks of one transfer, and a transfer that ends has nothing to close.
+#
+# This module reads files.
+
+
+class Chunk(NamedTuple):
+    """The bytes to send, and how long the codec took; None if it was not tried."""
+
+    data: bytes
+    compressing_s: float | None = None
+
+
+class Body:
+    """Some file ranges as one sequence of bytes. `clock` times the codec, in seconds."""
+
+    def __init__(self, ranges: Sequence[FileRange], clock: Callable[[], float]) -> None:
+        self.ranges = ranges
+        self._clock = clock
+        self._ends = list(accumulate(one.length for one in ranges))
+
+    def read(self, offset: int, size_bytes: int, *, may_compress: bool) -> Chunk:
+        """Return a chunk, which is shorter than `size_bytes` only if it is compressed.
+
+        Raises:
+            OSError: a file cannot be read, or is shorter than it was.
+        """
+        data = b"".join(read_ranges(self._between(offset, offset + size_bytes), size_bytes))
+        if not may_compress:
+            return Chunk(data)
+        began_at = self._clock()
+        return Chunk(compress(data) or data, self._clock() - began_at)
+
+    def _between(self, start: int, end: int) -> Iterator[FileRange]:
+        while start < end:
+            number = bisect_right(self._ends, start)
+            path, offset, length = self.ranges[number]
+            left = self._ends[number] - start
+            yield FileRange(path, offset + length - left, min(left, end - start))
+            start += left
+
+
+# -- link speed -----------------------------------------------------------------------------------------
+#
+# Measures how fast a peer sends, so that a leader can weigh fetching its data against waiting for a slot.
+#
+# While a large transfer is under way, the link always has something to carry. So all bytes that the peer
+# delivers in that time, over its length, are a sample of the link's speed. A small transfer would only
+# measure round trips and syncs. Bytes count before compression, as inputs do. This watches real transfers;
+# `p2p.transfers.link_meter` measures before there are any.
+
+LEAST_MEASURED_BYTES: Final = 256 << 10
+SAMPLE_S: Final = 1.0
+SMOOTHING: Final = 0.3
+# A link that is taken for slow gets little to carry, so its measurement might never be renewed.
+TRUSTED_S: Final = 600.0
+
+
+class LinkSpeed:
+    """The speed of one peer's link.
+
+    Attributes:
+        bytes_per_s: It is a moving average. It is 0 until the link is measured, and again after `TRUSTED_S`
+            without a large transfer.
+    """
+
+    def __init__(self) -> None:
+        self.bytes_per_s = 0
+        self._large: set[int] = set()
+        self._since = 0.0
+        self._delivered_bytes = 0
+        self._delivered_at = 0.0
+
+    def tick(self, now: float) -> None:
+        """Forget a measurement that has grown old."""
+        if now - self._since > TRUSTED_S:
+            self.bytes_per_s = 0
+
+    def began(self, transfer: int, size_bytes: int, now: float) -> None:
+        """A transfer begins that nothing but the link holds back."""
+        if size_bytes < LEAST_MEASURED_BYTES:
+            return
+        if not self._large:
+            self._since = now
+            self._delivered_bytes = 0
+        self._large.add(transfer)
+
+    def delivered(self, transfer: int, size_bytes: int, now: float) -> None:
+        """Bytes of any transfer were acknowledged."""
+        self._delivered_bytes += size_bytes
+        self._delivered_at = now
+        # A large transfer to a frozen peer leaves the link idle, however many small ones arrive.
+        if transfer in self._large and now - self._since >= SAMPLE_S:
+            self._take_sample()
+
+    def ended(self, transfer: int) -> None:
+        """A transfer is over, well or not."""
+        if self._large == {transfer} and self._delivered_bytes >= LEAST_MEASURED_BYTES:
+            self._take_sample()
+        self._large.discard(transfer)
+
+    def _take_sample(self) -> None:
+        took_s = self._delivered_at - self._since
+        if took_s > 0:
+            sample = self._delivered_bytes / took_s
+            before = self.bytes_per_s or sample
+            self.bytes_per_s = max(1, round((1 - SMOOTHING) * before + SMOOTHING * sample))
+        self._since = self._delivered_at
+        self._delivered_bytes = 0

@@ -16,7 +16,7 @@ from mapreduce.engines.kept.uses import ARGUMENTS, Use, short_digest
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.inherited.preamble import setup_in
 from mapreduce.packing.user_code.inherited.watched_arguments import WatchedArguments
-from mapreduce.tasks.noticing import hooks
+from mapreduce.tasks.noticing import frame_owners, hooks
 
 _OF_A_BARE_WORKER = ("-c",)
 
@@ -68,7 +68,7 @@ class ArgumentReads:
 
     def note(self, argv: list[str], *, name: bool = True, arguments: bool = True) -> None:
         """Record a read of the script's name, its arguments or both, unless it is the engine's."""
-        if hooks.asker()[0] not in (hooks.USER, hooks.LIBRARY, hooks.UNSURE):
+        if hooks.asker()[0] not in (frame_owners.USER, frame_owners.LIBRARY, frame_owners.UNSURE):
             return
         plain = list.copy(argv)
         if name:

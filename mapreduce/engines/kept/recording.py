@@ -73,10 +73,10 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup
-from mapreduce.tasks.noticing import hooks, surroundings
+from mapreduce.tasks.noticing import frame_owners, hooks, surroundings
 
 _READING_SOURCE = frozenset({"inspect", "linecache", "tokenize"})
-_FOR_THE_USER = hooks.USER, hooks.LIBRARY, hooks.UNSURE
+_FOR_THE_USER = frame_owners.USER, frame_owners.LIBRARY, frame_owners.UNSURE
 _ENVIRON_WRAPPERS = "", "os", "posixpath", "collections.abc"
 
 
@@ -98,9 +98,11 @@ class _UsedSettings:
             return
         asker, called, _ = hooks.asker()
         if name == u.ALL_VARIABLES:
-            counts = asker == hooks.USER or (asker in _FOR_THE_USER and "pydantic_settings" in sys.modules)
+            counts = asker == frame_owners.USER or (
+                asker in _FOR_THE_USER and "pydantic_settings" in sys.modules
+            )
         elif is_exempt(name, Exempt.REUSE):
-            counts = asker == hooks.USER and not is_listed and called in _ENVIRON_WRAPPERS
+            counts = asker == frame_owners.USER and not is_listed and called in _ENVIRON_WRAPPERS
         else:
             counts = asker in _FOR_THE_USER
         if not counts:
@@ -311,7 +313,7 @@ class Recorder:
         asker, called, _ = hooks.asker()
         if kind == u.FILE and not is_read and called in ("tarfile", "zipfile"):
             self._makes_archives = True
-        if asker == hooks.USER or (asker in _FOR_THE_USER and not _is_read_as_code(name)):
+        if asker == frame_owners.USER or (asker in _FOR_THE_USER and not _is_read_as_code(name)):
             self._paths.note(kind, name, is_read=is_read)
 
     def _on_database(self, path: Any) -> None:

@@ -14,7 +14,7 @@ after a failure. A job that may leave state, or that needs workers of its own, h
 
 Both kinds are replaced once a package was upgraded or removed here. They may have imported the old version,
 and a keep would store its rows under the key of the new one. They are also replaced once a class has lost
-an attribute (`mapreduce.engines.local.sent_classes`).
+an attribute (see "sent classes").
 
 Shell: keeps processes.
 """
@@ -29,7 +29,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
 from mapreduce.engines.local.code_on_disk import CodeOnDisk
-from mapreduce.engines.local.sent_classes import SentClasses
+from mapreduce.packing.user_code import class_table
 from mapreduce.packing.user_code.code import Code
 from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import current_directory
@@ -37,7 +37,6 @@ from mapreduce.system.machine import current_directory
 if TYPE_CHECKING:
     from mapreduce.tasks.parent.child_pool import ChildPool
     from mapreduce.tasks.parent.warm_pool import WarmChildPool
-
 
 _lent: ContextVar[WarmWorkers | None] = ContextVar("warm workers", default=None)
 _on_peers: ContextVar[Callable[[PlannedJob], tuple[str, bool]] | None] = ContextVar("on peers", default=None)
@@ -186,3 +185,34 @@ def warm_executor(job: PlannedJob, code: Code, workers: int, memory_bytes: int) 
     lent = _lent.get()
     _lent.set(None)  # a job that a callback of this one starts gets its own
     return None if lent is None else lent.executor(job, code, workers, memory_bytes)
+
+
+# -- sent classes ---------------------------------------------------------------------------------------
+#
+# Tells whether one of the script's classes has lost an attribute since it was sent to warm workers (G12).
+#
+# A worker reuses its copy of such a class, and assigns the attributes in the next job's pickle. So an
+# attribute that is missing there would keep its old value. `mapreduce.tasks.child.child_state` covers what
+# tasks add.
+
+
+class SentClasses:
+    """The names that each class had when the latest job was packed."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, set[str]] = {}
+
+    def have_lost_attributes(self) -> bool:
+        """Compare the classes with those of the previous call."""
+        before = self._names
+        self._names = now = {class_id: _own_names(kind) for class_id, kind in class_table.classes().items()}
+        return any(before[class_id] - now[class_id] for class_id in before.keys() & now.keys())
+
+
+def _own_names(kind: type) -> set[str]:
+    """Leave out each attribute that a base has with the same value, as cloudpickle does."""
+    inherited: dict[str, object] = {}
+    for base in reversed(kind.__bases__):
+        inherited |= vars(base).copy()
+    own = vars(kind).copy()
+    return {name for name, value in own.items() if name not in inherited or inherited[name] is not value}

@@ -1,7 +1,7 @@
 """The message by which a script tells its job's leader how its calls are going.
 
 A *carrier* is the job under which a pool or an executor runs calls. The script sends those straight to the
-workers, so the leader (`mapreduce.engines.ring.leader.carried_calls`) knows only what this message says. A
+workers, so the leader (`mapreduce.engines.ring.leader.leader_counts`) knows only what this message says. A
 *span* is an entry of the job's trace.
 """
 

@@ -125,7 +125,7 @@ class EventRecord(Struct, frozen=True, kw_only=True, array_like=True):
     Attributes:
         at_s: It is read from the wall clock of the peer that saw the event.
         kind: It is one word, such as "leader", "stage", "lost", "replanned", "again", "failed" or "healed".
-            Events that are counted per second (`mapreduce.engines.ring.leader.activity`) have one of
+            Events that are counted per second (`mapreduce.engines.ring.leader.leader_counts`) have one of
             `mapreduce.reports.traces.event_kinds.ROUTINE_KINDS`.
         node: The event concerns this peer, unless it is "".
         subject: What code needs to know, since `text` is for people: the index of a "stage", or the digest of

@@ -17,7 +17,7 @@ work succeeds there, or is found to be at fault        is cleared
 Work that fails everywhere gives one strike to one peer, so it makes no healthy peer rest. A rest only chooses
 among the peers that may take some work: if all of them rest, none does. So it never stops work.
 
-Calls use this through `mapreduce.extensions.calls.direct.fitness`. A peer that cannot even load a job is left
+Calls use this through `mapreduce.extensions.calls.direct.owner`. A peer that cannot even load a job is left
 out at its submission (`p2p.client.sending.unfit_peers`).
 
 Pure: the time is an argument.

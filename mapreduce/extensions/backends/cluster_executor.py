@@ -10,7 +10,7 @@ worker takes no finished output with it.  The engine runs a lost call again, pos
 execution still runs. Each execution writes under its own names, and only the one whose result arrives is ever
 read.
 
-Workers write the last step's parts to the output (`mapreduce.extensions.backends.output_routes`), and the
+Workers write the last step's parts to the output (see "output routes"), and the
 driver only names the winners. At a URL, reduce orders may wait for merges
 (`mapreduce.extensions.backends.merge_plan`). The runs of a large shuffle are listed in the store, not here
 (`mapreduce.extensions.backends.run_index`).
@@ -26,8 +26,9 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
+from concurrent.futures import Future
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -40,7 +41,7 @@ import msgspec
 from mapreduce.engines.kept.file_contents import digest_of
 from mapreduce.errors import ClusterUnavailable, EnvironmentFailed, JobError, UsageError
 from mapreduce.extensions.backends import preparation, remote_calls
-from mapreduce.extensions.backends.backend import connect, resolve
+from mapreduce.extensions.backends.backend import Backend, connect, resolve
 from mapreduce.extensions.backends.cluster_needs import await_needs, backends_for_needs, tasks_by_memory
 from mapreduce.extensions.backends.connections import connected_for_session
 from mapreduce.extensions.backends.driver_messages import (
@@ -52,29 +53,35 @@ from mapreduce.extensions.backends.driver_messages import (
     Status,
     status_name,
 )
+from mapreduce.extensions.backends.indexed_merges import IndexedBlock, IndexedOutputs, IndexedPlan
 from mapreduce.extensions.backends.lock_use import refuse_locks
-from mapreduce.extensions.backends.merge_step import MergeStep
-from mapreduce.extensions.backends.output_routes import OutputRoute
+from mapreduce.extensions.backends.merge_plan import Block, MergePlan, plan_merges
 from mapreduce.extensions.backends.own_code import store_own_code
 from mapreduce.extensions.backends.packages import stored_archives
-from mapreduce.extensions.backends.store import Store, unique_name
+from mapreduce.extensions.backends.run_index import IndexedOutput, RunIndex
+from mapreduce.extensions.backends.store import Store, UrlStore, unique_name
 from mapreduce.extensions.backends.transfers import output_path
 from mapreduce.needs import MEMORY
 from mapreduce.packing.specs.bundling import bundle
 from mapreduce.packing.specs.options import RunOptions
 from mapreduce.packing.specs.shipments import needed_by_engine
 from mapreduce.packing.user_code.code import Code
+from mapreduce.packing.user_code.environment import Environment
 from mapreduce.packing.user_code.side_directories import pack_directory
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob
-from mapreduce.records.inputs.names import is_url, one_line
+from mapreduce.records.inputs.names import is_remote, is_shared_url, is_url, one_line, shown
 from mapreduce.records.inputs.split_planning import InputSource
+from mapreduce.records.outputs.detours import detour_line
 from mapreduce.records.outputs.publishing import Output
-from mapreduce.records.outputs.staging import StagedPart
+from mapreduce.records.outputs.staging import StagedPart, Staging
 from mapreduce.records.readers import bad_records
+from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.reports.traces.journal import MEASURES
 from mapreduce.system.excerpts import LEFT_OUT
 from mapreduce.system.machine import current_directory
+from mapreduce.system.own_secrets import own_mask
+from mapreduce.system.plain_text import size_text
 from mapreduce.system.timed_queues import next_within
 from mapreduce.tasks.common.orders import (
     MapOrder,
@@ -520,3 +527,208 @@ def _repeating(action: Callable[[], None]) -> Iterator[None]:
     finally:
         stopped.set()
         thread.join(CLEAN_UP_TIMEOUT_S)
+
+
+# -- merge step -----------------------------------------------------------------------------------------
+#
+# The driver's side of `merge_plan`: it runs the merges while reduce orders wait.
+
+# Up to so many maps x partitions, the driver holds the runs, at 300 bytes each. That saves the requests for
+# indexes, which are up to half of all.
+MAX_HELD_RUNS = 500_000
+
+
+class MergeStep:
+    """The merges of one step's shuffle.
+
+    Args:
+        wake: It is called, from any thread, when a merge has ended.
+
+    Attributes:
+        running: It maps each running merge to its key in the plan.
+        indexed_partitions: It is the number of the step's partitions if its runs are listed in the store, and
+            otherwise 0.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        store: Store,
+        setup: StepSetup,
+        tell: Callable[[str], None],
+        wake: Callable[[], None],
+    ) -> None:
+        self._backend = backend
+        self._store = store
+        self._tell = tell
+        self._wake = wake
+        self._tables: dict[int, RunTable] = {}
+        is_large = setup.partitions > 1 and setup.map_tasks * setup.partitions > MAX_HELD_RUNS
+        self.indexed_partitions = setup.partitions if is_large else 0
+        self.indexed = IndexedOutputs(setup.partitions)
+        self._plan: MergePlan | IndexedPlan | None = None
+        self._waiting: Iterator[tuple[tuple[int, int], Block | IndexedBlock]] | None = None
+        self._has_warned = False
+        self.running: dict[Future[Any], tuple[int, int]] = {}
+
+    def mapped(self, done: TaskDone, output: IndexedOutput | None) -> None:
+        """Take note of a map task's output."""
+        if output is not None:
+            self.indexed.add(done.task, output)
+        elif isinstance(self._store, UrlStore):
+            self._tables[done.task] = RunTable.of(done.ranges)
+
+    def advance(self, cores: int) -> bool:
+        """After the last map task: collect and start merges. Return whether all have ended."""
+        if self._waiting is None:
+            self._plan = self._planned(cores)
+            self._waiting = self._plan.blocks() if self._plan else iter(())
+        for future in [future for future in self.running if future.done()]:
+            self._collect(future, self.running.pop(future))
+        while len(self.running) < cores and (item := next(self._waiting, None)):
+            label = f"ringreduce-merge-{unique_name()}"
+            function = "merge_indexed" if self.indexed_partitions else "merge"
+            future = remote_calls.submit(self._backend, label, function, self._store.root, item[1])
+            self.running[future] = item[0]
+            future.add_done_callback(lambda _: self._wake())
+        return not self.running
+
+    def relocated(self, order: ReduceOrder) -> ReduceOrder:
+        """Return an order that reads what was merged."""
+        if not isinstance(self._plan, MergePlan):
+            return order
+        return replace(order, runs=self._plan.relocated(order.task, order.runs))
+
+    def indexes_for(self, orders: Iterable[Order]) -> dict[int, list[RunIndex]]:
+        """Return the indexes in which reduce orders find their runs, by task."""
+        if not isinstance(self._plan, IndexedPlan):
+            return {}
+        return {order.task: self._plan.indexes_of(order.task) for order in orders}
+
+    def paths(self) -> list[str]:
+        """Return the indexes, and the objects that the merges wrote."""
+        if self._plan is None:
+            return []
+        indexes = list(self.indexed.indexes.values())
+        if isinstance(self._plan, IndexedPlan):
+            indexes += [merged.stored for merged in self._plan.merged.values()]
+        copies = [merged.path for merged in self._plan.merged.values() if merged.path]
+        return copies + [self._store.path(index.name) for index in indexes]
+
+    def _planned(self, cores: int) -> MergePlan | IndexedPlan | None:
+        plan: MergePlan | IndexedPlan | None
+        if self.indexed_partitions:
+            plan = self.indexed.plan(cores, may_copy=isinstance(self._store, UrlStore))
+        else:
+            plan = plan_merges([self._tables[task] for task in sorted(self._tables)], cores)
+        if plan and (isinstance(plan, MergePlan) or plan.copies):
+            runs = self.indexed.runs + sum(map(len, self._tables.values()))
+            self._tell(f"merging {runs:,} small runs into {len(plan):,} for fewer requests")
+        return plan
+
+    def _collect(self, future: Future[Any], key: tuple[int, int]) -> None:
+        assert self._plan is not None, "a merge comes from a plan"
+        if future.cancelled():  # the cluster was stopped, which the next call reports
+            return
+        if (error := future.exception()) is None:
+            self._plan.merged[key] = remote_calls.decode(future.result(), f"a {self._backend.name} worker")
+        elif not self._has_warned:
+            self._has_warned = True
+            self._tell(f"warning: a merge failed, so its runs are read one by one: {one_line(error)}")
+
+
+# -- output routes --------------------------------------------------------------------------------------
+#
+# Chooses who writes a job's parts before its first task runs, and tells the user of any detour.
+#
+# The first of these that works on all workers is taken:
+#
+# 1. The task's process, if the output is at a URL and the job brings variables or packages, which only that
+#    process has (`mapreduce.tasks.child.staged_parts`).
+# 2. The worker, with its own credentials (`mapreduce.extensions.backends.cluster_worker`).
+# 3. The driver, which gets the parts through the store.
+
+
+class OutputRoute:
+    """How one job's parts reach its output.
+
+    Attributes:
+        staging: Workers put the parts there. It is None if the parts pass through the driver.
+        stages_in_task: The task's process uploads the parts, instead of the worker.
+    """
+
+    def __init__(
+        self,
+        job: PlannedJob,
+        target: Output | None,
+        environment: Environment,
+        sources: Sequence[InputSource],
+        tell: Callable[[str], None],
+    ) -> None:
+        self.staging: Staging | None = None
+        self.stages_in_task = False
+        self._job = job
+        self._target = target
+        self._environment = environment
+        self._input = f"{size_text(sum(source.size_bytes for source in sources))} of input"
+        self._reads_urls = any(is_remote(source.path) for source in sources)
+        self._tell = tell
+        self._has_warned = False
+
+    def choose(self, backend: Backend, call: Call) -> None:
+        """Try the prepared output on all workers. `call` is one of the job's, without orders."""
+        target = self._target
+        is_at_url = target is not None and is_url(target.path)
+        keeps_more = any(step.keep and not step.keep.is_done for step in self._job.steps.values())
+        if keeps_more and (is_at_url or self._reads_urls):
+            self._tell(
+                f"warning: what the job keeps of {self._input} passes through this machine, which holds the "
+                f"kept steps of {backend.name}; to avoid that, write one dataset at a time to a URL and read "
+                "it from there, without keep or broadcast=True"
+            )
+        if target is None or self._job.steps[self._job.last_step].keep:
+            return
+        what = f"the output of {self._input}"
+        if (staging := target.staging()) is None:
+            if is_at_url:
+                self._warn(f"warning: {what} passes through this machine: {target.why_no_staging()}")
+            return
+        problem = self._problem(backend, replace(call, staging=staging))
+        if not problem:
+            self.staging = staging
+        elif is_at_url:
+            self._warn(detour_line(what, problem, target.path, dict(self._environment.variables)))
+        else:
+            remedy = "to avoid that, write to a URL, or to a directory that all workers mount"
+            self._warn(f"{what} passes through this machine: {problem}; {remedy}")
+
+    def note_unstaged(self, size_bytes: int) -> None:
+        """Warn of the first part that comes to the driver although its task was to upload it."""
+        if self.staging is not None and size_bytes and not self._has_warned:
+            self._warn(
+                f"warning: a task has failed to upload a part of {size_text(size_bytes)}; "
+                "such parts pass through this machine"
+            )
+
+    def _problem(self, backend: Backend, call: Call) -> str:
+        """Return why workers cannot stage parts; "" if they can."""
+        staging = call.staging
+        assert staging is not None
+        of_tasks: dict[str, str | None] = {}
+        if is_shared_url(staging.output) and (self._environment.variables or self._environment.block):
+            of_tasks = remote_calls.broadcast(backend, "probe_in_task", call)
+        if set(of_tasks.values()) == {""}:
+            self.stages_in_task = True
+            return ""
+        of_workers = remote_calls.broadcast(backend, "probe", staging)
+        if not any(of_workers.values()):
+            return ""
+        for worker, problem in (of_tasks or of_workers).items():
+            if problem:
+                return f"{backend.name} worker {worker} cannot write to {shown(staging.output)} ({problem})"
+        self.stages_in_task = True  # no task was refused, and one that fails to upload loses nothing
+        return ""
+
+    def _warn(self, line: str) -> None:
+        self._has_warned = True
+        self._tell(own_mask(dict(self._environment.variables)).text(line))

@@ -23,7 +23,6 @@ from typing import Any
 import msgspec
 
 from mapreduce.errors import EnvironmentFailed, JobError, UsageError, describe_os_error
-from mapreduce.extensions.backends.direct_parts import part_directory, stage_part, why_not_writable
 from mapreduce.extensions.backends.driver_messages import (
     HEARTBEAT,
     Call,
@@ -47,8 +46,10 @@ from mapreduce.extensions.backends.worker_state import (
 )
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.packing.user_code.versions import own_platform
+from mapreduce.records.inputs.names import is_url, one_line, shown
 from mapreduce.records.inputs.retries import within
-from mapreduce.records.outputs.staging import Staging, receipts_in
+from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, receipts_in, stage
+from mapreduce.records.outputs.url_outputs import UrlStorage
 from mapreduce.records.readers import bad_records
 from mapreduce.system.machine import room_for_tasks
 from mapreduce.tasks.common.orders import (
@@ -274,3 +275,52 @@ def _keep_record(status: Status, record: bytes) -> None:
         status.printed.append(
             f"warning: a task's log records beyond {MAX_LOGGED_BYTES >> 20} MiB are dropped: raise the level"
         )
+
+
+# -- direct parts ---------------------------------------------------------------------------------------
+#
+# A worker writes the last step's parts to the output's staging folder (`mapreduce.records.outputs.staging`).
+#
+# In a shared directory the task itself writes there. For a URL it writes a local file, which is then
+# uploaded.
+
+
+def why_not_writable(staging: Staging) -> str:
+    """Return why this machine cannot stage parts; "" if it can."""
+    probe = f"{staging.folder}/{PROBE}"
+    test = f"{staging.folder}/test-{unique_name()}"
+    try:
+        if is_url(staging.output):
+            storage = UrlStorage(staging.output)
+            if storage.read(probe) == staging.token.encode():
+                storage.write(test, b"")
+                return ""
+        elif Path(staging.output, probe).read_text() == staging.token:
+            Path(staging.output, test).touch()
+            return ""
+    except FileNotFoundError:
+        pass
+    except Exception as error:  # each service's client library raises its own
+        return f"{type(error).__name__}: {one_line(error)}"
+    return "it does not find the test file there"
+
+
+def part_directory(staging: Staging | None, own: str) -> str:
+    """Return the directory in which a task writes; `own` is the worker's."""
+    if staging is None or is_url(staging.output):
+        return own
+    return os.path.join(staging.output, staging.folder)
+
+
+def stage_part(staging: Staging, path: str) -> StagedPart:
+    """Stage a part that a task has written in its `part_directory`."""
+    name = os.path.basename(path)
+    if not is_url(staging.output):
+        return StagedPart.of(path, name, staging)
+    try:
+        return stage(UrlStorage(staging.output), staging, path, name)
+    except Exception as error:
+        reason = f"{type(error).__name__}: {one_line(error)}"
+        raise EnvironmentFailed(f"{shown(staging.output)}: cannot be written: {reason}") from error
+    finally:
+        os.unlink(path)

@@ -8,18 +8,23 @@ Shell: talks to a cluster.
 
 from __future__ import annotations
 
+import json
 import pickle
+import shlex
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
+from importlib.metadata import distributions
+from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import unquote, urlsplit
 
 from mapreduce.errors import ClusterUnavailable, UsageError
 from mapreduce.extensions.backends.backend import Backend
-from mapreduce.extensions.backends.install_hint import install_hint
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.inputs.names import one_line
 from mapreduce.records.inputs.retries import within
+from mapreduce.system.our_files import OUR_ROOT
 from membership.features import RELEASE
 
 ANSWER_TIMEOUT_S = 120.0
@@ -95,3 +100,33 @@ def _reaching(backend: Backend) -> Iterator[None]:
     except Exception as error:  # each engine raises its own
         reason = f"{type(error).__name__}: {one_line(error)}"
         raise ClusterUnavailable(f"the {backend.name} cluster failed to answer: {reason}") from error
+
+
+# -- install hint ---------------------------------------------------------------------------------------
+#
+# The command that gives a worker the driver's ringreduce.
+#
+# A package index may not have this release, so the command names where the driver got it (PEP 610).
+
+_PACKAGE_ROOT = Path(OUR_ROOT)
+
+
+def install_hint(release: str, root: Path = _PACKAGE_ROOT) -> str:
+    """Return what to do on the workers, for the installation whose packages are in `root`."""
+    origin = _origin(root)
+    if not origin:
+        return f"install ringreduce {release} on every worker, from the same source as here"
+    copy = ", with a copy of this path" if origin.startswith("/") else ""
+    return f"run on every worker{copy}: pip install {shlex.quote(origin)}"
+
+
+def _origin(root: Path) -> str:
+    """Return the path or URL that was installed; "" for a package index."""
+    found = next(iter(distributions(name="ringreduce", path=[str(root)])), None)
+    if found is None or found.read_text("RECORD") is None:  # a checkout
+        return str(root)
+    direct = json.loads(found.read_text("direct_url.json") or "{}")
+    url: str = direct.get("url", "")
+    if vcs := direct.get("vcs_info"):
+        return f"{vcs['vcs']}+{url}@{vcs['commit_id']}"
+    return unquote(urlsplit(url).path) if url.startswith("file:") else url

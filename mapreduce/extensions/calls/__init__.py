@@ -2,6 +2,6 @@
 
 Begin with `mapreduce.extensions.calls.choice`.
 
-`unread` and `failure_watch` report a failed call that the script has not read, or waits for in vain.
-`task_exit` ends the workers of calls that run as jobs.
+`unread` and `intake` report a failed call that the script has not read, or waits for in vain.
+`call_mapper` also ends the workers of calls that run as jobs.
 """

@@ -14,9 +14,11 @@ Shell: runs user code, and collects what it prints.
 
 from __future__ import annotations
 
+import atexit
 import copyreg
 import os
 import pickle
+import signal
 import sys
 import threading
 import time
@@ -24,7 +26,7 @@ import zlib
 from base64 import b85decode, b85encode
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, nullcontext, suppress
-from functools import cache, cached_property
+from functools import cache, cached_property, partial
 from importlib import import_module
 from inspect import getmembers, ismemberdescriptor
 from types import CellType, FunctionType, SimpleNamespace
@@ -36,9 +38,14 @@ from mapreduce.extensions.calls.collected_output import CollectedOutput
 from mapreduce.extensions.calls.direct.reporting import BatchReporter, WorkerState
 from mapreduce.extensions.calls.direct.result_files import ResultFile
 from mapreduce.extensions.calls.objects.questions import Unusable
-from mapreduce.extensions.calls.open_files import close_open_files, may_write_files, pin_inner_files
+from mapreduce.extensions.calls.open_files import (
+    close_open_files,
+    flush_text_files,
+    may_write_files,
+    pin_inner_files,
+    written_descriptors,
+)
 from mapreduce.extensions.calls.pickle_pieces import unpickler_of
-from mapreduce.extensions.calls.task_exit import TaskExit
 from mapreduce.packing.specs import given_records
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.revised import updating
@@ -52,7 +59,7 @@ from mapreduce.system import difference_rule
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.plain_text import size_text
 from mapreduce.tasks.attempts.machine_errors import machine_error_in
-from mapreduce.tasks.child.exit_work import do_exit_work
+from mapreduce.tasks.child.exit_work import do_exit_work, has_exit_work
 from mapreduce.tasks.child.shared_folder import current_folder, set_running_call, watch_commands
 from mapreduce.tasks.common.orders import CallOrder, CallReport
 from mapreduce.tasks.noticing.given_paths import GivenPaths, TextRefused
@@ -72,6 +79,114 @@ from mapreduce.tasks.temporary.listing import temporary_files
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.lasting_state_marks import StateWatch
 
+# -- task exit ------------------------------------------------------------------------------------------
+#
+# Ends a worker in order within its task, where calls run as jobs on other machines.
+#
+# Theory
+# ------
+# No client waits for such a worker, and its engine kills it after the job. So a worker that has anything to
+# finish exits before its task is reported, and the next task gets a new process. A crash meanwhile fails the
+# task, and a kept call is kept only when its files are complete.
+#
+# ================================================  ==========================================================
+# after its calls, the worker has                   then
+# ================================================  ==========================================================
+# a thread, a finalizer, or an exit handler         it exits; what that prints follows the last call's output
+# that the user has written
+# only plain text files open for writing            they are flushed, and it stays
+# any other file open for writing                   it exits, which closes them
+# ================================================  ==========================================================
+#
+# Other workers stay, because a new process runs the initializer again.
+
+AGAIN_S = 0.1  # `atexit` goes on with the next handler after an exception
+MAX_TIMEOUT_S = 1e8  # macOS refuses a longer alarm
+
+
+class _TooSlow(BaseException):
+    """Interrupts exit work."""
+
+
+class TaskExit:
+    """The exit of one process.
+
+    Attributes:
+        timeout_s: how long its exit work may take; 0: it does none.
+    """
+
+    def __init__(self) -> None:
+        self.timeout_s = 0.0
+        self._has_worked = False
+
+    def after_calls(self) -> None:
+        """Do the exit work, if there is any."""
+        if self.timeout_s and (has_exit_work() or any(map(_is_users, _exit_handlers()))):
+            self._work()
+
+    def after_task(self, own_paths: Sequence[str]) -> bool:
+        """Complete the open files but those of the engine. Return whether the process must end."""
+        if not self.timeout_s:
+            return False
+        if not self._has_worked:
+            descriptors = written_descriptors(own_paths)
+            if not descriptors or descriptors <= flush_text_files():
+                return False
+            self._work()  # a library's handler may close its file
+        close_open_files()
+        return True
+
+    def _work(self) -> None:
+        self._has_worked = True
+        is_late = False
+
+        def interrupt(*_: object) -> None:
+            nonlocal is_late
+            is_late = True
+            signal.setitimer(signal.ITIMER_REAL, AGAIN_S)
+            raise _TooSlow
+
+        signal.signal(signal.SIGALRM, interrupt)
+        signal.setitimer(signal.ITIMER_REAL, min(self.timeout_s, MAX_TIMEOUT_S))
+        try:
+            do_exit_work()
+        except _TooSlow:
+            pass
+        finally:
+            signal.signal(signal.SIGALRM, signal.SIG_IGN)
+        if is_late:
+            print(
+                "warning: a worker has not finished its exit, so its last writes may be lost: its threads or "
+                f"exit handlers still ran after {self.timeout_s:g} s; raise exit_timeout_s",
+                file=sys.stderr,
+            )
+
+
+class _Collector(list[object]):
+    """Equals nothing, and collects what it is compared with."""
+
+    __hash__ = None
+
+    def __eq__(self, other: object) -> bool:
+        self.append(other)
+        return False
+
+
+def _exit_handlers() -> list[object]:
+    """Python lists them nowhere, but `unregister` compares its argument with each."""
+    handlers = _Collector()
+    atexit.unregister(handlers)  # type: ignore[arg-type]
+    return handlers
+
+
+def _is_users(handler: object) -> bool:
+    while isinstance(handler, partial):
+        handler = handler.func
+    module = getattr(handler, "__module__", None)
+    return module is not None and is_own(module)
+
+
+# -- call mapper ----------------------------------------------------------------------------------------
 
 Pieces = tuple[bytes | str, ...] | str
 """A call's pickles, cut into bytes and the digests of side files; with `keep`, a side file with those."""

@@ -6,13 +6,16 @@ Shell: starts the thread of `mapreduce.extensions.calls.direct.dispatcher`.
 from __future__ import annotations
 
 import atexit
+import signal
 import threading
+import time
 import weakref
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field
 from functools import partial
 from inspect import isroutine
-from types import CodeType, FunctionType
+from types import CodeType, FrameType, FunctionType
 from typing import Any, NamedTuple
 
 from mapreduce.errors import ShareFailed
@@ -24,12 +27,12 @@ from mapreduce.extensions.calls.direct.dispatcher import Submission
 from mapreduce.extensions.calls.direct.script_end import calls_of_process, finish_calls
 from mapreduce.extensions.calls.direct.sites import Sites
 from mapreduce.extensions.calls.direct.waiting import Call
-from mapreduce.extensions.calls.failure_watch import FailureWatch
 from mapreduce.extensions.calls.large_values import LargeValues
+from mapreduce.extensions.calls.objects.object_kinds import PACKAGES, Kind, kind_of
 from mapreduce.extensions.calls.programs import Packer, Program, Series
-from mapreduce.extensions.calls.script_waits import prepare_interrupts
 from mapreduce.extensions.calls.short_arguments import short_arguments
 from mapreduce.extensions.calls.unread import CallFuture, Receiver, UnreadFailures
+from mapreduce.frames import caller_of, current_frames, locals_of
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.system import difference_rule
 from mapreduce.system.awake_waits import wait_awake
@@ -377,3 +380,176 @@ def identify(function: object) -> tuple[str, CodeType | None]:
 
 
 atexit.register(finish_calls)  # for executors of threads that outlive the main one
+
+
+# -- failure watch --------------------------------------------------------------------------------------
+#
+# Reports a failed call that the script has not read, and ends a script that waits for it in vain.
+#
+# Theory
+# ------
+# A call that ringreduce refuses or loses never puts its item or sets its event. A script that waits for that
+# would not reach the end of its pool, where unread failures are raised (`mapreduce.extensions.calls.unread`).
+#
+# But a script may wait for other calls, and deal with the failure later. So it is ended only at a
+# *standstill*:
+#
+# 1. its pool shares objects with it, and has an unread failure;
+# 2. the pool has no call left, or all that run wait for shared objects, and none has changed any;
+# 3. the main thread waits too, without a timeout. A wait for a shared object may have one if the script has
+#    dropped the failed call's future, since it then ends with that error in any case.
+#
+# ==========================================  ==============================================================
+# when                                        then
+# ==========================================  ==============================================================
+# a failure has been unread for `LOOK_S`      a warning shows it, once for like failures
+# a standstill has lasted for `STANDSTILL_S`  the calls that are left get its error, and so does the main
+#                                             thread if it waits for a shared object
+# ==========================================  ==============================================================
+#
+# The watch has a thread of its own, since the script may wait on after it has closed the pool.
+
+LOOK_S = 0.5
+STANDSTILL_S = 10.0  # another thread or process of the script may still end it
+
+
+@dataclass(eq=False, repr=False)
+class FailureWatch:
+    """The watch over the unread failures of one executor.
+
+    Attributes:
+        tell: shows a warning.
+        shares_objects: whether the calls have got any object of `multiprocessing`.
+        state_of_calls: returns None while a call works; else what changes when any gets further.
+        end_calls: gives an error to the calls that are left.
+    """
+
+    failures: UnreadFailures
+    tell: Callable[[str], None]
+    shares_objects: Callable[[], bool]
+    state_of_calls: Callable[[], Hashable | None]
+    end_calls: Callable[[BaseException], None]
+    _is_running: bool = False
+    _lock: threading.RLock = field(default_factory=threading.RLock)
+    _standstill: object = None
+    _standstill_since: float = 0.0
+
+    def start(self) -> None:
+        """Watch until no failure needs it any more. Any thread may call this, any number of times."""
+        with self._lock, suppress(RuntimeError):  # Python 3.12 starts no thread at exit
+            if not self._is_running:
+                threading.Thread(target=self._run, name="ringreduce-failures", daemon=True).start()
+                self._is_running = True
+
+    def look(self, now: float) -> None:
+        """Report the failures that are due, and end a standstill that has lasted."""
+        for failure in self.failures.take_unreported(before=now - LOOK_S):
+            self.tell(f"warning: the program has not yet read this failure: {failure}")
+        wait = wait_of_main_thread()
+        calls = self.state_of_calls() if self.shares_objects() else None
+        if wait is None or calls is None or (wait.has_timeout and wait.shared is None):
+            self._standstill = None
+            return
+        standstill = calls, None if wait.has_timeout else wait.frame  # a loop begins ever new timed waits
+        if standstill != self._standstill:
+            self._standstill = standstill
+            self._standstill_since = now
+        if now - self._standstill_since < STANDSTILL_S:
+            return
+        self._standstill = None
+        error = self.failures.first(must_be_dropped=wait.has_timeout)
+        if error is None:
+            return
+        error.add_note("The program was ended, since it and its other calls only waited for shared objects.")
+        if wait.shared is not None:
+            interrupt_main_thread(wait, error)
+        self.end_calls(error)
+
+    def _run(self) -> None:
+        while True:
+            time.sleep(LOOK_S)
+            self.look(time.monotonic())
+            with self._lock:
+                may_strand = self.shares_objects() and self.failures.are_unread
+                if not may_strand and not self.failures.are_unreported:
+                    self._is_running = False
+                    self._standstill = None  # it holds a frame
+                    return
+
+
+# -- script waits ---------------------------------------------------------------------------------------
+#
+# Tells what the script's main thread waits for, and raises an error within a wait for a shared object.
+#
+# Such a wait sits in a system call, which only a signal with a Python handler interrupts. So a pool takes one
+# signal that programs seldom use, unless the script has a handler for it. An `acquire()` that the script
+# calls itself has no frame, and is not seen.
+
+SIGNAL = signal.SIGRTMIN + 7 if hasattr(signal, "SIGRTMIN") else signal.Signals["SIGINFO"]
+_OURS = ("mapreduce.extensions", "mapreduce.interfaces", "mapreduce.system.awake_waits")
+_LIBRARIES = tuple(f"{name}." for name in (*PACKAGES, "threading", "queue", "concurrent.futures", *_OURS))
+
+_pending: list[tuple[BlockingCall, BaseException]] = []  # at most one
+
+
+class BlockingCall(NamedTuple):
+    """A call of the script into a library that blocks.
+
+    Attributes:
+        frame: of the library's outermost function, which tells this wait from the next.
+        shared: the object of `multiprocessing` that it waits for; None for a thread, a future or a pool.
+    """
+
+    frame: FrameType
+    shared: Any
+    has_timeout: bool
+
+
+def wait_of_main_thread() -> BlockingCall | None:
+    """Return None while the main thread runs other code."""
+    frame = current_frames().get(threading.main_thread().ident or 0)
+    outermost = None
+    while frame is not None and f"{frame.f_globals.get('__name__')}.".startswith(_LIBRARIES):
+        outermost = frame
+        frame = caller_of(frame)
+    if outermost is None:
+        return None
+    variables = locals_of(outermost)
+    subject = variables.get("self")
+    cls: type = type(subject)
+    is_shared = kind_of(cls) not in (None, Kind.MEMORY, Kind.PIPE, Kind.PROGRESS_LOCK)
+    return BlockingCall(outermost, subject if is_shared else None, _has_timeout(dict(variables)))
+
+
+def _has_timeout(variables: dict[str, Any]) -> bool:
+    if "methodname" not in variables:
+        return variables.get("timeout") is not None
+    # The generated methods of a Manager's proxies pass their arguments on, and a timeout comes last.
+    arguments = variables["args"][1:] if variables["methodname"] == "put" else variables["args"]
+    timeout = arguments[-1] if arguments else None
+    return type(timeout) in (int, float) or (variables["kwds"] or {}).get("timeout") is not None
+
+
+def prepare_interrupts() -> None:
+    """Take the signal, if it is free. Only the main thread can."""
+    if signal.getsignal(SIGNAL) == signal.SIG_DFL:
+        with suppress(ValueError):
+            signal.signal(SIGNAL, _raise_pending)
+
+
+def interrupt_main_thread(wait: BlockingCall, error: BaseException) -> None:
+    """Have the main thread's wait for a shared object raise an error."""
+    if signal.getsignal(SIGNAL) is _raise_pending:
+        _pending[:] = [(wait, error)]
+        signal.pthread_kill(threading.main_thread().ident or 0, SIGNAL)
+
+
+def _raise_pending(_number: int, _frame: FrameType | None) -> None:
+    if not _pending:
+        return
+    wait, error = _pending.pop()
+    # A Manager would send the answer to the abandoned question when the script asks its next one.
+    with suppress(AttributeError):
+        wait.shared._tls.connection.close()
+        del wait.shared._tls.connection
+    raise error

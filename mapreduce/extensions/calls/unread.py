@@ -16,7 +16,7 @@ still holds the future, which it may read afterwards   printed at exit unless it
 =====================================================  ===================================================
 
 Two failures are *alike* if they have the same function and class. Until the pool's end,
-`mapreduce.extensions.calls.failure_watch` reports them. That is all for a `ShareFailed`, which
+`mapreduce.extensions.calls.intake` reports them. That is all for a `ShareFailed`, which
 `mapreduce.system.sharing.share_errors` raises at the end, whether it was read or not.
 
 Shell: prints, and sets the exit code.

@@ -16,7 +16,7 @@ leader a third. A life begins only with the job's lock, which has one holder
 (`mapreduce.engines.protocol.lock_protocol`): a peer that cannot renew it kills its life first. A finished
 life keeps the lock until it is committed or dropped. The jobs of a lost life run on, but publish nothing: a
 launched script writes its ring outputs itself. The next life cancels only its pools, which would keep their
-slots (`p2p.extensions.each_and_launch.client.lost_pools`).
+slots (`p2p.extensions.each_and_launch.client.saver`).
 
 A peer that is stopped cannot kill its life, so two can overlap until it continues. They then share only kept
 parts, which are immutable (`mapreduce.engines.kept.reuse_planning`), and what they write outside their
@@ -47,6 +47,7 @@ from __future__ import annotations
 
 import os
 import pickle
+import re
 import shutil
 import signal
 import stat
@@ -62,7 +63,6 @@ from typing import Any, Protocol
 from mapreduce.context import task
 from mapreduce.errors import BadValue, EnvironmentFailed
 from mapreduce.extensions.each_and_launch.command_rows import file_rows, is_below, printed_rows, stamps_below
-from mapreduce.extensions.each_and_launch.last_words import LastWords
 from mapreduce.extensions.each_and_launch.second_opinion import TAIL_BYTES, suspicion, try_elsewhere
 from mapreduce.extensions.streaming.piped_process import CommandFailed
 from mapreduce.packing.user_code.whose_code import places_of
@@ -74,6 +74,8 @@ from mapreduce.plan import (
     SCRIPT_EXIT_COUNTER,
 )
 from mapreduce.records.inputs.names import shown
+from mapreduce.reports.traces.amendments import Amendment
+from mapreduce.reports.traces.head import MAX_TRACEBACK_CHARS
 from mapreduce.system.excerpts import WholeLines, last_drawn
 from mapreduce.system.key_file_secrets import secrets_in_file
 from mapreduce.system.key_files import is_key_name
@@ -298,3 +300,49 @@ def _logged(rows: Iterator[Any]) -> Iterator[Any]:
 def _log(lines: bytes) -> None:
     if lines:
         print(lines.decode(errors="replace").removesuffix("\n"), file=sys.stderr, flush=True)
+
+
+# -- last words -----------------------------------------------------------------------------------------
+#
+# What a launched script has printed last, and why it has failed, for the trace of its job.
+
+# Far more than is stored, since the mask would miss a secret that is cut.
+KEPT_BYTES = 8 * MAX_TRACEBACK_CHARS
+_TRACEBACK = re.compile(
+    r"^Traceback \(most recent call last\):\n(?: .*\n)+([\w.<>]+(?:: .*)?)$", re.MULTILINE
+)
+
+
+class LastWords:
+    """Takes the rows of one life; see `mapreduce.extensions.each_and_launch.command_rows`."""
+
+    def __init__(self) -> None:
+        self._output = self._stderr = b""
+        self._exit_code = 0
+        self._failure = ""
+
+    def take(self, row: Any) -> None:
+        """Note a row."""
+        match row:
+            case "stdout", data:
+                self._output = (self._output + data)[-KEPT_BYTES:]
+            case "stderr", data:
+                self._output = (self._output + data)[-KEPT_BYTES:]
+                self._stderr = (self._stderr + data)[-KEPT_BYTES:]
+            case "exit", code:
+                self._exit_code = code
+            case "failed", owner, reason:
+                self._failure = self._failure or f"{owner.decode(errors='replace')}: {reason}"
+
+    def amendment(self, mask: Mask) -> Amendment:
+        """Return what the trace is to keep."""
+        error = self._failure.partition("\n")[0]
+        traceback = _text(self._stderr) if self._exit_code else ""
+        if self._exit_code:
+            raised = _TRACEBACK.findall(traceback)[-1:]
+            error = ": ".join([f"the script ended with exit code {self._exit_code}", *raised])
+        return Amendment(error=error, traceback=traceback, output=_text(self._output)).masked(mask)
+
+
+def _text(printed: bytes) -> str:
+    return b"\n".join(map(last_drawn, printed.split(b"\n"))).decode(errors="replace")

@@ -10,9 +10,10 @@ import os
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from itertools import takewhile
 from typing import Any, TypeVar
 from weakref import WeakKeyDictionary, WeakSet, ref
 
@@ -20,13 +21,7 @@ from mapreduce.errors import RingreduceError, ShareFailed
 from mapreduce.extensions.calls.executor import Executor
 from mapreduce.extensions.calls.intake import Calls
 from mapreduce.extensions.calls.pool import Pool
-from mapreduce.extensions.stand_in import (
-    asking,
-    import_variables,
-    inherited_state,
-    worker_identity,
-    worker_variables,
-)
+from mapreduce.extensions.stand_in import import_variables, inherited_state, worker_variables
 from mapreduce.extensions.stand_in.fallback import open_fallback
 from mapreduce.extensions.stand_in.fallback_workers import FallbackWorkers
 from mapreduce.extensions.stand_in.first_call import Rehearsal, rehearse
@@ -34,13 +29,20 @@ from mapreduce.extensions.stand_in.installation import current_installation
 from mapreduce.extensions.stand_in.wrapping import FirstCall, PoolRequest, RunsHere, say_runs_here
 from mapreduce.interfaces.sessions.session import Session, current_session
 from mapreduce.packing.user_code.environment import variables_of
-from mapreduce.packing.user_code.state.reach import reach
+from mapreduce.packing.user_code.revised.revisions import own_hash_seed
+from mapreduce.packing.user_code.state.bytecode import uses_of
+from mapreduce.packing.user_code.state.reach import Reach, reach
 from mapreduce.packing.user_code.state.shared_memory import is_shared_array
 from mapreduce.packing.user_code.whose_code import is_users_module
-from mapreduce.reports.report.waits import Wait
-from mapreduce.system.difference_rule import Difference, reason_to_stay
+from mapreduce.reports.report.waits import Wait, wait_line
+from mapreduce.system import yes_or_no
+from mapreduce.system.difference_rule import Difference, project, reason_to_stay
 from mapreduce.system.machine import current_directory, usable_cores
 from mapreduce.system.next_command import Options
+from mapreduce.system.plain_text import size_text
+from mapreduce.system.settings_file import SETTINGS_FILE
+from mapreduce.system.sharing import kept_answers
+from mapreduce.system.sharing.patterns import is_usual_name
 from mapreduce.system.warning_lines import warn
 
 Opened = TypeVar("Opened", Pool, Executor)
@@ -97,12 +99,12 @@ def _opened(
 
 def with_sharing(attempt: Callable[[], Result], renew: Callable[[], object] = lambda: None) -> Result:
     """Repeat a first look, after `renew`, whenever the user has agreed to share what it has missed."""
-    while True:  # `asking` has the bound
+    while True:  # the section "asking" has the bound
         try:
             return attempt()
         except RunsHere as error:
             refusal = error
-        if not asking.is_shared_now(refusal.differences):
+        if not is_shared_now(refusal.differences):
             raise refusal
         renew()
 
@@ -159,13 +161,13 @@ def _explain_backlog(*arguments: Any) -> bool:
 
 def _match_standard_workers(calls: Calls, request: PoolRequest, call: FirstCall) -> None:
     found = reach(filter(callable, [*call.values, request.initializer]))
-    if request.marks is not None and worker_identity.needs_unknown_hashes(found):
+    if request.marks is not None and needs_unknown_hashes(found):
         raise RunsHere(
             "its code calls hash(), and workers have other hashes; start Python with PYTHONHASHSEED=0"
         )
     session = current_session()
     if request.workers is not None and not session.options.get("workers") and not session.engine.is_local:
-        worker_identity.count_workers_if_told_apart(calls, request.workers, found)
+        count_workers_if_told_apart(calls, request.workers, found)
     calls.packer.has_one_worker = request.workers == 1
     calls.packer.names_workers = "current_process" in found.names
     if request.initializer is not None:  # a program with further files would need new workers
@@ -233,3 +235,123 @@ def _join_users() -> None:
 
 # The hook that is added last runs first, so this precedes the one that terminates the pools.
 threading._register_atexit(_join_users)  # type: ignore[attr-defined]
+
+
+# -- asking ---------------------------------------------------------------------------------------------
+#
+# Offers to share the paths that are all that keeps a pool here, so that the same run can use the ring.
+#
+# The user agrees at the terminal, or has agreed in `ringreduce.toml`. After one no, the process asks no more.
+# It never asks for a variable or a hidden path, which may hold secrets: the user must name those.
+
+MAX_WIDENINGS = 5  # a worker that has got some paths may miss further ones
+MEASURING_S = 2.0
+
+
+class _Process:
+    lock = threading.Lock()  # one question at a time
+    was_refused = False
+    agreed: list[Options] = []  # noqa: RUF012  # of this process
+
+
+def is_shared_now(found: Sequence[Difference]) -> bool:
+    """Whether the installation has got a new session that removes these differences of a first look."""
+    installation = current_installation()
+    needed = Options().joined(*(difference.options for difference in found))
+    if installation is None or not all(one.options for one in found) or not _are_only_open_paths(needed):
+        return False
+    with _Process.lock:
+        is_hopeless = needed in _Process.agreed or len(_Process.agreed) >= MAX_WIDENINGS
+        if is_hopeless or current_session() is not installation.session:
+            return False
+        is_kept = kept_answers.is_kept(needed, project())
+        if not is_kept and (_Process.was_refused or not yes_or_no.can_ask()):
+            return False
+        try:
+            adopt = installation.prepare_sharing(needed)
+        except RingreduceError:  # the engine cannot share, or a path is read-only already
+            return False
+        if not is_kept and not _agrees(needed):
+            _Process.was_refused = True
+            return False
+        adopt()
+        _Process.agreed.append(needed)
+        return True
+
+
+def _are_only_open_paths(needed: Options) -> bool:
+    paths = (*needed.share, *needed.readonly)
+    return bool(paths) and not needed.env and not needed.temporary_folder and not any(map(_is_hidden, paths))
+
+
+def _is_hidden(path: str) -> bool:
+    behind_links = os.path.relpath(os.path.realpath(os.path.join(project(), path)), project())
+    names = {*path.split(os.sep), *behind_links.split(os.sep)} - {"", os.curdir, os.pardir}
+    return not all(map(is_usual_name, names))
+
+
+def _agrees(needed: Options) -> bool:
+    deadline = time.monotonic() + MEASURING_S
+    paths = [f"{path} ({_size_of(path, deadline)})" for path in needed.share]
+    paths += (f"{path} ({_size_of(path, deadline)}, read-only)" for path in needed.readonly)
+    them = "it" if len(paths) == 1 else "them"
+    with _without_waits():
+        if not yes_or_no.is_yes(f"ringreduce: to use the ring, calls need {', '.join(paths)}. Share {them}?"):
+            return False
+        if yes_or_no.is_yes(f"ringreduce: keep that in {SETTINGS_FILE}?"):
+            try:
+                kept_answers.keep(needed, project())
+            except (OSError, ValueError, TypeError, RingreduceError) as error:
+                warn(f"cannot keep that in {SETTINGS_FILE}: {getattr(error, 'strerror', None) or error}")
+    return True
+
+
+@contextmanager
+def _without_waits() -> Iterator[None]:
+    wait_line.pause()
+    try:
+        yield
+    finally:
+        wait_line.resume()
+
+
+def _size_of(path: str, deadline: float) -> str:
+    location = os.path.join(project(), path)
+    if not os.path.isdir(location):
+        return size_text(os.path.getsize(location)) if os.path.exists(location) else "new"
+    size_bytes = 0
+    for folder, _, names in os.walk(location):
+        for name in takewhile(lambda _: time.monotonic() < deadline, names):
+            with suppress(OSError):
+                size_bytes += os.path.getsize(os.path.join(folder, name))
+        if time.monotonic() >= deadline:
+            return f"at least {size_text(size_bytes)}"
+    return size_text(size_bytes)
+
+
+# -- worker identity ------------------------------------------------------------------------------------
+#
+# Serves scripts that tell their workers apart, or compare the workers' hashes with their own.
+
+
+def count_workers_if_told_apart(calls: Calls, asked: int, found: Reach) -> None:
+    """Make `asked` the total of processes if the code asks which it is, or the initializer counts them."""
+    if asked == 1 or "current_process" in found.names:
+        calls.resize(asked, counts_processes=True)
+    else:
+        calls.packer.shared.on_initializers_change = partial(_count_workers, ref(calls), asked)
+
+
+def _count_workers(reference: ref[Calls], asked: int) -> None:
+    if (calls := reference()) is not None:
+        calls.resize(asked, counts_processes=True)
+
+
+def needs_unknown_hashes(found: Reach) -> bool:
+    """Whether the code calls `hash`, though no worker can get this process's seed. `__hash__` is harmless."""
+    if own_hash_seed() is not None:
+        return False
+    functions = (
+        one for one in found.functions if one.__name__ != "__hash__" and "hash" not in one.__globals__
+    )
+    return any(("hash",) in uses_of(function.__code__).paths for function in functions)

@@ -15,9 +15,9 @@ dispatcher looks at the notices of all reports that have arrived before it accep
 difference in the script's own state shows when a program is packed, before any of its calls can end.
 
 *The workers here are those of `python`.* A `Pool` has had them from its start. An executor's are forked at
-its first call, as ever, and wait (`parked_forks`). joblib starts its own backend, whose workers are no forks
-or are forked within the same `Parallel`. Workers that are no forks import the user's modules now, so none may
-have been edited since the first call. A call gets its arguments as they were at its submit.
+its first call, as ever, and wait (`fallback_workers`). joblib starts its own backend, whose workers are no
+forks or are forked within the same `Parallel`. Workers that are no forks import the user's modules now, so
+none may have been edited since the first call. A call gets its arguments as they were at its submit.
 
 *Order and callbacks do not change.* The script keeps the futures and iterators that it has, and each call
 still ends once, through them. So `imap` keeps its order, and callbacks their one thread. Calls begin here in
@@ -30,7 +30,7 @@ copied back with any batch, so only changes that calls have claimed are taken ba
 
 *Files.* What finished calls have written has been copied back, and stays. A last look finds what they have
 left outside the shared paths. What surely is a lost call's change is taken back
-(`p2p.extensions.shares.client.leaving`). A subprocess is known to have changed only the files that its
+(`p2p.extensions.shares.client.ring_share`). A subprocess is known to have changed only the files that its
 command line names (`command_files`). Of its other changes, and those of compiled code, all calls that ran on
 that peer at the time count as authors. If all are lost, the change is taken back. If only some are, neither
 keeping it nor taking it back is known to be right. The same holds where a finished call has built on a lost

@@ -18,13 +18,13 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from enum import IntEnum
 from functools import cache, partial, wraps
 from itertools import count, islice
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol
 
 from mapreduce.extensions.calls.map_inputs import PartlyRead, read_ahead
-from mapreduce.extensions.stand_in import idle_workers
 from mapreduce.extensions.stand_in.fallback_workers import PoolWorkers, postpone_initializer
 from mapreduce.extensions.stand_in.fork_marks import ForkMarks
 from mapreduce.extensions.stand_in.wrapping import (
@@ -42,7 +42,6 @@ from mapreduce.system.machine import current_directory
 
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.pool import Pool
-
 
 FIRST_CALL_S = 2.0
 POLL_S = 0.02
@@ -82,9 +81,9 @@ def adapt(module: Any) -> None:
                 initargs = arguments
         standard_init(self, processes, initializer, initargs, maxtasksperchild, context)
         if STAND_IN in vars(self):
-            idle_workers.watch(self, stand_in)
+            _watch_idle_workers(self, stand_in)
 
-    idle_workers.adapt(kind)
+    _adapt_idle_workers(kind)
     kind.__init__ = init
     wrap_method(kind, "apply_async", _StandIn.apply_async)  # `apply` calls it
     wrap_method(kind, "_guarded_task_generation", _StandIn.generate_tasks)
@@ -189,7 +188,7 @@ class _StandIn:
             if self._ring is not None:
                 self._ring._wait_for_calls()  # until then the standard workers stay
             if not self.runs_here():
-                idle_workers.free_lost_lock(pool)
+                free_lost_lock(pool)
         standard()
         if self._ring is not None:
             getattr(self._ring, standard.__name__)()
@@ -270,3 +269,78 @@ def _result_class(standard: type) -> type:
     from mapreduce.extensions.calls.pool_results import AsyncResult
 
     return type(standard.__name__, (AsyncResult, standard), {})
+
+
+# -- idle workers ---------------------------------------------------------------------------------------
+#
+# Keeps the standard workers of a `Pool` that has never given them a task from outlasting the script.
+#
+# Idle workers take turns at the lock of the task queue. One that Ctrl-C or a kill ends at that moment never
+# frees it. The standard `terminate` then waits for the lock for ever, and after `close` the other workers do.
+# A standard pool's workers are seldom idle, but those of a pool on the ring always are.
+#
+# So they get no successors. A SIGTERM to the whole group, as from `timeout`, ends them at once, while the
+# script first cancels its work. Successors would miss that signal, wait for the lost lock, and keep the
+# script's output open. The thread that forks them could also take a Ctrl-C from the main thread.
+
+LOST_AFTER_S = 5.0
+DEAD_WORKER_POLL_S = 0.05
+# These are attributes of the task queue, since the pool's finalizer and threads do not get the pool.
+_IS_IDLE = "_ringreduce_is_idle"
+_CHOICE = "_ringreduce_choice"
+
+
+class Choice(Protocol):
+    """Where a pool's calls run. Before its first call, all answers are false."""
+
+    def is_deciding(self) -> bool:
+        """Return whether the first call is finding that out."""
+
+    def runs_here(self) -> bool:
+        """Return whether the standard workers get the calls."""
+
+    def runs_on_ring(self) -> bool:
+        """Return whether the standard workers stay idle, unless the pool falls back."""
+
+
+def _adapt_idle_workers(kind: Any) -> None:
+    """Replace no idle worker, and let `terminate` skip the lock, which it needs only for a full queue."""
+    empty_queue = kind._help_stuff_finish
+    replace_workers = kind._maintain_pool
+
+    def help_stuff_finish(queue: Any, *more: Any) -> None:
+        if not getattr(queue, _IS_IDLE, bool)():
+            empty_queue(queue, *more)
+
+    def maintain_pool(*arguments: Any) -> None:
+        _context, _process_class, _count, workers, queue, *_ = arguments
+        choice: Choice | None = getattr(queue, _CHOICE, None)
+        if choice is not None and choice.is_deciding():
+            time.sleep(
+                DEAD_WORKER_POLL_S
+            )  # the pool's thread comes back as long as a dead worker is in its list
+        elif choice is not None and choice.runs_on_ring():
+            kind._join_exited_workers(workers)
+        else:
+            replace_workers(*arguments)
+
+    kind._help_stuff_finish = staticmethod(help_stuff_finish)
+    kind._maintain_pool = staticmethod(maintain_pool)
+
+
+def _watch_idle_workers(pool: Any, choice: Choice) -> None:
+    """Tell a new pool's thread and finalizer how to find out whether its workers have had tasks."""
+    unfinished = pool._cache
+    setattr(pool._inqueue, _IS_IDLE, lambda: choice.runs_on_ring() or not (choice.runs_here() or unfinished))
+    setattr(pool._inqueue, _CHOICE, choice)
+
+
+def free_lost_lock(pool: Any) -> None:
+    """After `close`, a living worker holds the lock only while it reads the word to exit."""
+    lock = pool._inqueue._rlock
+    while any(worker.is_alive() for worker in pool._pool):
+        was_free = lock.acquire(timeout=LOST_AFTER_S)
+        with suppress(ValueError):  # a slow holder has just freed it
+            lock.release()
+        if was_free:
+            return

@@ -13,11 +13,17 @@ Shell: runs the programs of a job.
 from __future__ import annotations
 
 import os
+import re
+import shutil
+import subprocess
+import sys
+import warnings
+from codecs import BOM_UTF8
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from contextlib import closing
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
 from dataclasses import dataclass, field, replace
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from itertools import chain, islice, starmap
 from operator import itemgetter
 from typing import Any, ClassVar
@@ -25,9 +31,7 @@ from typing import Any, ClassVar
 from mapreduce.context import task
 from mapreduce.errors import InputError
 from mapreduce.extensions.streaming.directories import OUTPUT, TEMPORARY, task_directory
-from mapreduce.extensions.streaming.interpreters import resolve_interpreter
 from mapreduce.extensions.streaming.key_fields import SortKey
-from mapreduce.extensions.streaming.key_sample import sampled
 from mapreduce.extensions.streaming.line_blocks import SplitInfo
 from mapreduce.extensions.streaming.piped_process import (
     BLOCK_BYTES,
@@ -52,7 +56,8 @@ from mapreduce.extensions.streaming.sort_keys import (
 )
 from mapreduce.extensions.streaming.words import PIPE
 from mapreduce.records.inputs.local_files import absolute
-from mapreduce.records.shuffle.heavy_keys import HeavyKeys
+from mapreduce.records.shuffle.heavy_keys import LEAST_SHARE, REPORTED_KEYS, HeavyKeys
+from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.memory_sizes import chunks
 from mapreduce.tasks.noticing.decoys import mark_unread, read_decoy, with_guard
@@ -516,3 +521,142 @@ class Partitioner:
             return int(key[1])
         partition = pinned_partition(key)
         return self.of_key(key_of(key), partitions) if partition is None else partition
+
+
+# -- interpreters ---------------------------------------------------------------------------------------
+#
+# Find the interpreter of a script: the one in its #! line, or our own Python if that Python is missing.
+#
+# Scripts ask for `python`, `python2` or /usr/bin/python2.7, which few systems have, and many of them run
+# under any Python. In scripts from Windows, a carriage return or a byte order mark breaks the #! line. On a
+# file system that is mounted noexec, only its interpreter can start a script.
+#
+# `python` meant Python 2 when many of these scripts were written.  A script that asks for it and is not valid
+# Python 3 gets Python 2, if that is installed and can compile it.
+#
+# `python` may be the shim script of a version manager.  It is resolved once, because it can take longer to
+# start than a task takes to run.
+
+_PYTHON = re.compile(r"python[0-9.]*")
+_PYTHON_2 = ("python2", "python2.7")
+_COMPILE = "import sys; compile(sys.stdin.read(), 'script', 'exec')"
+
+
+def resolve_interpreter(words: Sequence[str], search_path: str, directory: str) -> list[str]:
+    """Return the command with an interpreter that exists, if possible.
+
+    Args:
+        words: They are the program and its arguments.
+        search_path: Programs are looked for in these folders, written as in `PATH`.
+        directory: The command will run in this directory.
+    """
+    program = words[0]
+    if _is_python(program):
+        script = next((word for word in words[1:] if not word.startswith("-")), "")
+        return [_python(program, os.path.join(directory, script), search_path), *words[1:]]
+    if not os.path.isfile(program):
+        return list(words)
+    with open(program, "rb") as file:
+        line = file.readline(256)
+    is_from_windows = line.startswith(BOM_UTF8) or line.endswith(b"\r\n")
+    line = line.removeprefix(BOM_UTF8)
+    if not line.startswith(b"#!"):
+        return list(words)
+    text = line[2:].decode(errors="replace").strip()
+    interpreter = text.split()
+    # The kernel passes all that follows the interpreter as one argument.
+    started = list(words) if os.access(program, os.X_OK) else [*text.split(maxsplit=1), *words]
+    if interpreter and os.path.basename(interpreter[0]) == "env":
+        del interpreter[0]
+    if not interpreter or interpreter[0].startswith("-"):
+        return started
+    if _is_python(interpreter[0]):
+        return [_python(interpreter[0], program, search_path), *interpreter[1:], *words]
+    return [*interpreter, *words] if is_from_windows else started
+
+
+def _is_python(program: str) -> bool:
+    return _PYTHON.fullmatch(os.path.basename(program)) is not None
+
+
+def _python(name: str, script: str, search_path: str) -> str:
+    """Choose the interpreter of a script that asks for the Python `name`; fall back to our own."""
+    asked = os.path.basename(name)
+    if asked == "python" and os.path.isfile(script):
+        with open(script, "rb") as file:
+            if old := _python_2_for(file.read(), name, search_path):
+                return old
+    names = (name, *_PYTHON_2) if asked.startswith("python2") else (name,)
+    return next(filter(None, (_installed(one, search_path) for one in names)), sys.executable)
+
+
+@lru_cache(maxsize=8)
+def _python_2_for(source: bytes, name: str, search_path: str) -> str | None:
+    """For source that is not valid Python 3, return an interpreter that compiles it, preferably `name`."""
+    with suppress(SyntaxError, ValueError), warnings.catch_warnings(action="ignore"):
+        compile(source, "script", "exec", dont_inherit=True)
+        return None
+    for python in filter(None, (_installed(one, search_path) for one in (name, *_PYTHON_2))):
+        probe = subprocess.run([python, "-c", _COMPILE], input=source, capture_output=True, check=False)
+        if probe.returncode == 0:
+            return python
+    return None
+
+
+@lru_cache
+def _installed(name: str, search_path: str) -> str | None:
+    """Return the path of a Python interpreter; None if it is missing, or a shim that leads nowhere."""
+    found = shutil.which(name, path=search_path) or shutil.which(os.path.basename(name), path=search_path)
+    if found is None:
+        return None
+    with open(found, "rb") as file:
+        if file.read(2) != b"#!":
+            return found
+    command = [found, "-c", "import sys; print(sys.executable)"]
+    probe = subprocess.run(command, capture_output=True, text=True, check=False)
+    return probe.stdout.strip() or None
+
+
+# -- key sample -----------------------------------------------------------------------------------------
+#
+# Finds the heavy keys in a mapper's output from a sample of its lines.
+#
+# The engine cannot: its keys are whole lines, and equal lines reach it as one pair.
+
+FIRST_SAMPLE = 1_024  # lines of the first block; the nth block gives an nth of that
+LEAST_SAMPLE = 4
+MAX_KEYS = 4_096
+MAX_KEY_BYTES = 4_096  # longer keys are not tracked
+_GOLDEN_RATIO = 0.6180339887498949  # its multiples have no period that could match one of the lines
+
+
+def sampled(
+    blocks: Iterable[bytes], cut: KeyValue, engine_key: Callable[[bytes], Any] | None, heavy: HeavyKeys
+) -> Iterator[bytes]:
+    """Pass on blocks of whole lines, and report their heavy keys at the end.
+
+    Without `engine_key`, which tells the partitioner's view of a key, lines are only counted.
+    """
+    counts: Counter[bytes] = Counter()
+    for number, block in enumerate(blocks, 1):
+        lines = block.count(b"\n")
+        wanted = max(LEAST_SAMPLE, FIRST_SAMPLE // number)
+        heavy.pairs += lines
+        weight = max(1, lines // wanted)
+        for line in block.split(b"\n")[:-1] if weight == 1 else _some_lines(block, round(lines / weight)):
+            key = cut.cut(line)[0]
+            if len(key) <= MAX_KEY_BYTES:
+                counts[key] += weight
+        if len(counts) > MAX_KEYS:
+            counts = Counter(dict(counts.most_common(MAX_KEYS // 8)))
+        yield block
+    for key, pairs in counts.most_common(REPORTED_KEYS):
+        if engine_key is not None and pairs >= LEAST_SHARE * heavy.pairs:
+            heavy.add(short_repr(key.decode(errors="backslashreplace")), engine_key(key), pairs)
+
+
+def _some_lines(block: bytes, count: int) -> Iterator[bytes]:
+    for number in range(1, count + 1):
+        # The line after the one that is hit, because long lines are hit more often.
+        start = (block.find(b"\n", int(number * _GOLDEN_RATIO % 1 * len(block))) + 1) % len(block)
+        yield block[start : block.find(b"\n", start)]

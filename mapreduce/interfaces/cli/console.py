@@ -36,6 +36,7 @@ from mapreduce.system.interrupts import INTERRUPTED, Interruption, wait_for_exec
 from mapreduce.system.own_secrets import hidden
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import plain, plain_lines
+from mapreduce.system.settings_file import SETTINGS_FILE
 
 DONE = 0
 FAILED = 1
@@ -132,7 +133,7 @@ class Command(Guarded):
                 found[name] = [value]  # one of what may be several
             elif isinstance(value, list) != options[name].multiple:
                 wanted = "a list, or a table" if options[name].multiple else "a single value"
-                raise UsageError(f"{settings.SETTINGS_FILE}: {name} = {value!r}: expected {wanted}")
+                raise UsageError(f"{SETTINGS_FILE}: {name} = {value!r}: expected {wanted}")
         extra["default_map"] = found
         try:
             return super().make_context(info_name, args, parent, **extra)
@@ -182,7 +183,7 @@ def _origin(error: click.BadParameter) -> str:
     if source is click.core.ParameterSource.ENVIRONMENT:
         return f" (from {settings.environment_variable(error.param.name)})"
     if source is click.core.ParameterSource.DEFAULT_MAP:
-        return f" (from {settings.SETTINGS_FILE})"
+        return f" (from {SETTINGS_FILE})"
     return ""
 
 

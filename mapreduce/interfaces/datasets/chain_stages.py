@@ -16,8 +16,8 @@ from mapreduce.context import task
 from mapreduce.errors import JobDefinitionError
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.keyed_rows import keyed_rows, rows_by_key
-from mapreduce.interfaces.datasets.pair_joins import looked_up_rows, shortcut_of
 from mapreduce.interfaces.datasets.row_loops import (
+    fail_in,
     filtered_rows,
     lazy_rows,
     mapped_rows,
@@ -25,13 +25,17 @@ from mapreduce.interfaces.datasets.row_loops import (
     suits_core,
 )
 from mapreduce.interfaces.datasets.verb_functions import (
+    JoinSide,
     Keyed,
     by_key,
     counted,
+    joined_pair,
 )
+from mapreduce.records import compiled
 from mapreduce.records.readers.rows import Row
 from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.memory_sizes import chunks
+from mapreduce.records.values.shown_keys import PAIR_KEY
 from mapreduce.tasks.calls.current import current_caller
 
 if TYPE_CHECKING:
@@ -40,7 +44,6 @@ if TYPE_CHECKING:
     from mapreduce.tasks.calls.fallbacks import Fallback, GivenUp
     from mapreduce.tasks.calls.inner_calls import InnerCall
     from mapreduce.tasks.calls.numbering import Transform
-
 
 # Of `map_batches` without a size. Large rows make a batch smaller.
 BATCH_ROWS = 4096
@@ -226,3 +229,39 @@ def _checked_rows(call: Call, result: Any) -> Iterable[Any]:
         )
     rows: Iterable[Any] = result
     return rows
+
+
+# -- pair joins -----------------------------------------------------------------------------------------
+#
+# Runs a broadcast join, and the functions before and after a join of pairs, in the compiled core.
+#
+# `BroadcastJoin.row`, `JoinSide` and `joined_pair` define the rows, and still get those that are not plain.
+
+OfRow = Callable[[Any], Any]
+
+
+def shortcut_of(function: OfRow, pure: OfRow) -> OfRow | None:
+    """Return the compiled form of a stage's function, if it has one. That calls `pure` for unusual rows."""
+    if compiled.core and type(function) is JoinSide:
+        return partial(compiled.core.side_row, pure, PAIR_KEY, function.side)
+    if compiled.core and function is joined_pair:
+        return partial(compiled.core.joined_pair, pure, "left", "right")
+    return None
+
+
+def looked_up_rows(call: Call, join_row: Any, rows: Iterator[Any]) -> Iterator[Any]:
+    """Return the rows of a broadcast join, given its method `row`. Errors name the call."""
+    if not compiled.core:
+        return chain.from_iterable(mapped_rows(call, join_row, rows))
+    return chain.from_iterable(_lookups(call, join_row, iter(rows)))
+
+
+def _lookups(call: Call, join_row: Any, rows: Iterator[Any]) -> Iterator[Iterator[Any]]:
+    assert compiled.core
+    # The first row loads the right table. Where bad records are skipped, it is the only one.
+    yield from mapped_rows(call, join_row, islice(rows, 1))
+    for second in rows:
+        shortcut = join_row.__self__.shortcut()
+        stage = compiled.core.RowStage("m", chain((second,), rows), shortcut, partial(fail_in, call))
+        yield chain.from_iterable(stage)
+        return

@@ -12,15 +12,17 @@ from collections import Counter, deque
 from collections.abc import Iterator, Mapping
 from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
+from itertools import count
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.errors import EnvironmentFailed
 from mapreduce.fallback_counts import FELL_BACK
-from mapreduce.interfaces.sessions.naming import JobNames
+from mapreduce.packing.user_code.user_frames import begins_users, users_frames
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.damage import SKIPPED
 from mapreduce.reports.report.job_report import check_reports, is_page, write_report
 from mapreduce.reports.traces.run_summary import count_lines
+from mapreduce.reports.traces.session_names import SessionJob
 from mapreduce.system import warning_lines
 from mapreduce.system.line_starts import say
 from mapreduce.system.plain_text import plain_lines
@@ -30,7 +32,6 @@ if TYPE_CHECKING:
     from mapreduce.reports.report.progress import Reporter
     from mapreduce.reports.traces.amendments import Amendment
     from mapreduce.reports.traces.trace import JobTrace
-
 
 # A page shows the last so many jobs, and is written at most this often while they run.
 MAX_TRACES = 200
@@ -218,3 +219,43 @@ def _skipped_text(count: int, listing: Any) -> str:
             if place:
                 return f"{text}; the first at {place}: {problem}"
     return f"{text}; session(bad_records=FILE) lists them"
+
+
+# -- naming ---------------------------------------------------------------------------------------------
+#
+# Names a session after the user's script or command, and its jobs after the lines that start them.
+
+MAX_TITLE_CHARS = 100  # a name that is cut elsewhere would lose the session's id
+
+
+class JobNames:
+    """The names of the jobs that form one entry of the history. Threads may share it."""
+
+    def __init__(self, title: str | None) -> None:
+        self.title = " ".join((title or _program_name()).splitlines())
+        if len(self.title) > MAX_TITLE_CHARS:
+            self.title = self.title[: MAX_TITLE_CHARS - 1] + "…"
+        self._id = os.urandom(4).hex()
+        self._numbers = count(1)
+
+    def take(self, origin: str = "") -> str:
+        """Return the name of a job that this thread starts now. By default, `origin` is the user's line."""
+        return SessionJob(self.title, self._id, next(self._numbers)).name(origin or _origin())
+
+
+def _program_name() -> str:
+    if not sys.argv or not getattr(sys.modules.get("__main__"), "__file__", None):
+        return "session"
+    folder, file = os.path.split(sys.argv[0])
+    name = os.path.basename(folder) if file == "__main__.py" else os.path.splitext(file)[0]
+    return name or "session"
+
+
+def _origin() -> str:
+    frame = next(users_frames())
+    module = frame.f_globals.get("__name__", "")
+    if module.startswith("p2p.") and "cli" in module.split("."):
+        return "from the command line"
+    if module.startswith(("p2p.client.", "p2p.extensions.")) or not begins_users(frame.f_code.co_filename):
+        return "in the background"
+    return f"line {frame.f_lineno}"

@@ -9,7 +9,7 @@ function leaves state if, in a module that is kept, it
 - calls a function that is named like a setter: `csv.field_size_limit(n)`.
 
 A call of `seed` in `random` or `numpy.random` is undone without a restart
-(`mapreduce.packing.user_code.state.seeding`).
+(see "seeding").
 
 The user's functions are read, and the installed functions that they name, with their helpers in the same
 module. Deeper calls and the standard library are not. A wrong yes only costs a start of the workers.
@@ -39,7 +39,6 @@ from mapreduce.packing.user_code.state.bytecode import (
 from mapreduce.packing.user_code.state.capture import Capture
 from mapreduce.packing.user_code.state.lazy_imports import resolved_globals
 from mapreduce.packing.user_code.state.reach import held_at, is_container
-from mapreduce.packing.user_code.state.seeding import is_seed_call
 from mapreduce.packing.user_code.unloading import is_reimported
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_users_module, names_of
 
@@ -149,3 +148,34 @@ def _is_kept(module: str) -> bool:
     if module in (MAIN, "__mp_main__") or top in OUR_PACKAGES:
         return False
     return not is_reimported(module)
+
+
+# -- seeding --------------------------------------------------------------------------------------------
+#
+# Recognises a call of `random.seed` or `numpy.random.seed`, which leaves no state in a warm worker.
+#
+# The worker seeds both anew before its next job (`mapreduce.tasks.drawing.global_generators`).
+
+_GENERATORS = ("random", "numpy.random")
+
+
+def is_seed_call(function: FunctionType, how: str, path: Path) -> bool:
+    """Whether one of the `changes_of` a function is such a call."""
+    if how == FILLS:  # the path lacks the method, and these modules have no other changing one
+        return _full_name(function, path) in _GENERATORS
+    return how == CALLS and _full_name(function, path) in [f"{module}.seed" for module in _GENERATORS]
+
+
+def _full_name(function: FunctionType, path: Path) -> str:
+    """Spell a path without aliases, if it begins at an import; else return ""."""
+    first, *rest = path
+    if imported := bound_by_imports(function.__code__).get(first):
+        module, name = imported
+        return ".".join([module, *rest] if name == module else [module, name, *rest])
+    value = function.__globals__.get(first)
+    if type(value) is ModuleType:
+        return ".".join([value.__name__, *rest])
+    for module in _GENERATORS:
+        if value is not None and value is names_of(module).get("seed"):
+            return ".".join([module, "seed", *rest])
+    return ""

@@ -3,7 +3,7 @@
 A bundle has the job file and the modules beside it that the job imports: those that were imported when it was
 loaded, and those that its source, and theirs in turn, name in an import statement, also inside a function. A
 job without a file (by module, or by value) starts from the imports in its pickle
-(`mapreduce.packing.specs.pickled_words`). Any other word there sends the single module of that name, which a
+(see "pickled words"). Any other word there sends the single module of that name, which a
 library may import. It sends a folder only if the job computes imports.
 
 A package travels with all its Python files, and with its other files as far as they fit, except hidden and
@@ -20,12 +20,13 @@ from __future__ import annotations
 
 import hashlib
 import os
+import re
 import stat
 import sys
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 from importlib.machinery import EXTENSION_SUFFIXES
-from itertools import chain, islice
+from itertools import chain, islice, repeat
 from pathlib import Path
 from typing import Any
 
@@ -34,12 +35,11 @@ from msgspec.structs import replace
 from mapreduce.errors import EnvironmentFailed, JobDefinitionError
 from mapreduce.packing.specs import environments
 from mapreduce.packing.specs.held_back import key_files_among, listing_of, unnamed
-from mapreduce.packing.specs.pickled_words import imports_among, words_in
 from mapreduce.packing.specs.spec import JobCode, JobEnvironment
 from mapreduce.packing.user_code.code import Code, own_modules
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.held_sources import Source, script_content
-from mapreduce.packing.user_code.imported_names import COMPUTED, computes_imports, in_source
+from mapreduce.packing.user_code.imported_names import COMPUTED, computes_imports, in_pickle, in_source
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, PROGRAM_HEADS, is_installed, places_of
 from mapreduce.system.changes.kept_contents import read_once
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
@@ -490,3 +490,48 @@ def _imported(source: bytes) -> list[str]:
             _imports_by_digest.clear()
         _imports_by_digest[key] = tops
     return tops
+
+
+# -- pickled words --------------------------------------------------------------------------------------
+#
+# Tells which words of a pickled job are imports of the modules beside it.
+#
+# A pickle holds the names of modules among those of variables and all other strings. A local variable `data`
+# must not send the folder `data/`. So a word is an import only in these cases:
+#
+# - This process has imported the module, as it has every module that the pickle refers to.
+# - A pickled function has an import statement for it.
+# - It begins a reference to code that exists: "plugins.csv", "tasks:main" or "script.py". Libraries import
+#   such names, and the functions of a script name their file in this way.
+
+_ONLY_WORDS = re.sub(rb"\W", b" ", bytes(range(256)))
+
+
+def words_in(pickled: bytes, names: Iterable[str]) -> set[str]:
+    """Return those names that stand in a pickle like an identifier. Its numbers look like many others."""
+    words = map(bytes.lstrip, pickled.translate(_ONLY_WORDS).split(), repeat(b"0123456789"))
+    wanted = {name.encode() for name in names if name.isascii() and name.isidentifier()}
+    return set(map(bytes.decode, wanted.intersection(words)))
+
+
+def imports_among(words: Iterable[str], pickled: bytes, root: str) -> set[str]:
+    """Return those words of a pickle that are imports from the directory `root`."""
+    imported = {name.partition(".")[0] for name in in_pickle(pickled)}.union(sys.modules)
+    return {word for word in words if word in imported or _begins_reference(word, pickled, root)}
+
+
+def _begins_reference(word: str, pickled: bytes, root: str) -> bool:
+    stem = os.path.join(root, word)
+    members = set(re.findall(word.encode() + rb"[.:]([A-Za-z_]\w*)", pickled))
+    return any(_has_member(stem, member.decode()) for member in members)
+
+
+def _has_member(stem: str, member: str) -> bool:
+    """Whether the module or package at `stem` has a submodule or a global of this name."""
+    if member == "py":
+        return os.path.isfile(f"{stem}.py")
+    if os.path.isfile(f"{stem}/{member}.py") or os.path.isdir(f"{stem}/{member}"):
+        return True
+    source = bytes_in(f"{stem}/__init__.py") or bytes_in(f"{stem}.py")
+    definition = rf"(?m)^(?:(?:async )?def |class |from \S+ import (?:\([^)]*|.*))?\b{member}\b"
+    return re.search(definition.encode(), source) is not None

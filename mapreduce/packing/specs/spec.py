@@ -369,7 +369,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         awaits_reader: The result outlasts `ttl_s` until a client fetches it; see `p2p.answers.unfetched`.
         caches: Tasks log results for these. Their tables are among `side_inputs`; see `p2p.client.caches`.
         cache_versions: The job accepts only the results of these versions. It is empty if any may count.
-        lists_failure: If it fails, it stays listed until a client has seen that; see `p2p.traces.history`.
+        lists_failure: If it fails, it stays listed until a client has seen that; see `p2p.traces.replicator`.
         is_inner: A script or pool reads the result itself, so it does not wait for good. It is None if
             the plan does not say; see `p2p.jobs.results.waiting`.
         runs_once: Neither of two peers continues the job alone; see `p2p.jobs.recovery.pair_rules`.

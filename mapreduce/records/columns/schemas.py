@@ -16,7 +16,7 @@ In a key, equal numbers are one, so bools mix with other numbers too. There, a b
 of number changes nothing.
 
 Integers beyond 2**53 do not mix with floats, so blank floats give way to them. For a shuffle, see
-`large_integers`.
+"large integers" in `shuffle`.
 """
 
 from __future__ import annotations

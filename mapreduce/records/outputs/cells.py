@@ -11,7 +11,7 @@ end.  None is an empty cell, and the empty string a quoted one, as PostgreSQL an
 text.  What all of them show as text begins with an apostrophe, so such a string gets one; also a string that
 has apostrophes before such a character, so that taking one away gives every string back.  Numbers stay, in
 strings too: "-5" is no formula.  A part's name records the escaping, and our reader then undoes it
-(`mapreduce.records.readers.escaped_cells`).
+(`mapreduce.records.readers.tables`).
 """
 
 from __future__ import annotations

@@ -22,7 +22,7 @@ The announcement is an error if the job reads the output, and otherwise a warnin
 A publisher that is interrupted once it has sent that last request has finished, and leaves no proof. A stamp
 that stays after a successful run stops one job needlessly.
 
-A local output is replaced in one step, so it needs only a stamp (`mapreduce.records.outputs.local_stamps`).
+A local output is replaced in one step, so it needs only a stamp (`mapreduce.records.outputs.replacing`).
 A `ring:` output has none. Peers publish it without the client, so an interrupted client is a detached one.
 
 Shell: resolves paths, and writes to stderr.

@@ -12,7 +12,7 @@ The hidden directory of a folder such as `out/day=1` is beside `out`, since Duck
 
 No request can arrive late: a system call has ended when it returns or its process has died. Files are removed
 only below a hidden name. After the exchange the job is applied, and an interrupted one says so. So does its
-repeat (`mapreduce.records.outputs.local_stamps`).
+repeat (see "local stamps").
 
 Only a directory that a job wrote is replaced: it holds `_SUCCESS`, parts, and the files that `_SUCCESS`
 lists (`mapreduce.records.outputs.listed_files`), and nothing else but the files of the Finder of macOS.
@@ -23,12 +23,13 @@ Shell: exchanges, locks and removes directories.
 from __future__ import annotations
 
 import errno
+import fcntl
 import os
 import re
 import shutil
 import sys
-from collections.abc import Sequence
-from contextlib import nullcontext, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 
 from mapreduce.errors import EnvironmentFailed, OutputError
 from mapreduce.records.inputs.names import shown
@@ -50,7 +51,6 @@ from mapreduce.records.outputs.listed_files import (
     names_listed,
     with_inner_outputs,
 )
-from mapreduce.records.outputs.local_stamps import stamped, take_stamp
 from mapreduce.records.outputs.part_writing import writing
 from mapreduce.records.outputs.publishing import (
     SUCCESS,
@@ -411,3 +411,51 @@ def put_back(place: str) -> None:
     if not os.path.lexists(place):
         with suppress(FileNotFoundError):
             os.rename(_aside(place), place)
+
+
+# -- local stamps ---------------------------------------------------------------------------------------
+#
+# The stamp of a local output: proof that an interrupted job has replaced it.
+#
+# The publisher writes this file beside the output before the exchange, and removes it after the old output,
+# which can take long. It identifies the new `_SUCCESS`, so it counts only once the exchange has happened. Its
+# lock shows that the publisher is still at work. `mapreduce.records.outputs.repeats` says what a repeat does.
+
+
+@contextmanager
+def stamped(stamp: str, new_directory: str) -> Iterator[None]:
+    """Keep a stamp for this complete directory until the block has succeeded."""
+    with ExitStack() as stack:
+        with suppress(OSError):  # a stamp is not worth a finished job
+            file = stack.enter_context(open(stamp, "w+b", buffering=0))
+            file.write(_identity(new_directory))
+            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        _sync(stamp)
+        yield
+        discard(stamp)
+        _sync(stamp)  # or it would come back after a power cut, and stop the next job
+
+
+def take_stamp(stamp: str, output: str) -> bool:
+    """Remove the stamp of an interrupted publisher. Return whether the output is that publisher's."""
+    with suppress(OSError), open(stamp, "r+b") as file:
+        try:
+            fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return False
+        except OSError:
+            pass  # this file system has no locks
+        identity = file.read()
+        os.unlink(stamp)  # fails if its publisher has finished meanwhile
+        return identity == _identity(output)
+    return False
+
+
+def _sync(stamp: str) -> None:
+    with suppress(OSError):
+        sync_output([stamp])
+
+
+def _identity(directory: str) -> bytes:
+    status = os.stat(os.path.join(directory, SUCCESS))
+    return b"%d %d" % (status.st_ino, status.st_mtime_ns)

@@ -17,12 +17,13 @@ Shell: reads records of files.
 from __future__ import annotations
 
 import io
+import re
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing
 from copy import copy
 from dataclasses import dataclass, field, replace
 from itertools import chain
-from typing import ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from mapreduce.context import task
 from mapreduce.errors import InputError, JobDefinitionError
@@ -34,7 +35,6 @@ from mapreduce.records.readers import Text
 from mapreduce.records.readers.batches import Batch, selected
 from mapreduce.records.readers.border_digests import check_border
 from mapreduce.records.readers.decoded_lines import TextBatch
-from mapreduce.records.readers.escaped_cells import UnescapingParser, with_unescaped_names
 from mapreduce.records.readers.headers import (
     LINES_BEHIND,
     Beginning,
@@ -48,12 +48,18 @@ from mapreduce.records.readers.lines import MAX_RECORD_BYTES, LineBatch
 from mapreduce.records.readers.table_rows import (
     EMPTY_ROWS,
     Chunk,
+    Lines,
     LinesBehind,
     NumberedLines,
+    Parsed,
     Parser,
     RowBatch,
 )
 from mapreduce.system.csv_limit import raise_limit
+
+if TYPE_CHECKING:
+    from mapreduce.records.readers.line_ends import Ends
+    from mapreduce.records.readers.regular_rows import Regular
 
 HEADER_BYTES = 64 << 10
 
@@ -449,3 +455,59 @@ def _offset_of(batches: Iterable[_Decoded], line: int) -> int:
             break
         line -= here
     return offset
+
+
+# -- escaped cells --------------------------------------------------------------------------------------
+#
+# Takes away the apostrophes that our CSV writer has put before formulas (`mapreduce.records.outputs.cells`).
+#
+# Only a part's name tells ours from other people's: it is like `part-00000.escaped`. As with the types of
+# folders, that record appears together with the rows, survives any copy or glob, and costs no request.
+#
+# The apostrophes leave the text before it is parsed, so every parser keeps its speed. No line end moves.
+
+_ESCAPE = re.compile(r"'(?='*([=+\-@\t\r\n]))")
+
+
+class UnescapingParser(Parser):
+    """Gives another parser the text without the writer's apostrophes."""
+
+    def __init__(self, parser: Parser) -> None:
+        super().__init__(parser.dialect, parser.beginning)
+        self._inner = parser
+
+    def rows_in_batch(self, text: str, lines: Lines) -> Parsed | Regular:
+        # Given the lines themselves, a parser may read their bytes instead of the text.
+        return self._inner.rows_in_batch(self._unescaped(text), LinesBehind(lines, 0))
+
+    def rows_across_lines(self, text: str, is_last: bool, ends: Ends = bytes) -> Parsed | Regular:
+        return self._inner.rows_across_lines(self._unescaped(text), is_last, ends)
+
+    def _unescaped(self, text: str) -> str:
+        return unescaped_text(text, self.beginning.delimiter)
+
+
+def with_unescaped_names(beginning: Beginning) -> Beginning:
+    """Return a beginning whose header is as it was before it was written."""
+    names = [name[1:] if _ESCAPE.match(name) else name for name in beginning.columns or ()]
+    return replace(beginning, columns=tuple(names), header=names)
+
+
+def unescaped_text(text: str, delimiter: str) -> str:
+    """Remove the first apostrophe of each escaped cell. The text begins with a row."""
+    pieces = []
+    copied = counted = quotes = 0
+    for found in _ESCAPE.finditer(text):
+        at = found.start()
+        quotes += text.count('"', counted, at)
+        counted = at
+        if quotes % 2:
+            # After two quotes, the cell has begun earlier.
+            is_escape = text[at - 1] == '"' and (at == 1 or text[at - 2] != '"')
+        else:
+            is_first = at == 0 or text[at - 1] in (delimiter, "\n")
+            is_escape = is_first and found[1] not in (delimiter, "\n") and delimiter != "'"
+        if is_escape:
+            pieces.append(text[copied:at])
+            copied = at + 1
+    return "".join([*pieces, text[copied:]])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 ROUTINE_KINDS = frozenset({"claimed", "granted", "pushed", "committed", "copied"})
-"""What `mapreduce.engines.ring.leader.activity` counts by the second.
+"""What `mapreduce.engines.ring.leader.leader_counts` counts by the second.
 
 When the log is full, these go first.
 """

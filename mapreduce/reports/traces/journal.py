@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 Recording must cost next to nothing, and most records are never read.  So the writer only appends msgpack rows
 to a byte array, peers copy that array without decoding it, and whoever wants a trace replays the rows
-(`mapreduce.reports.traces.replay`).  Each row is a tag, the time, and the fields of the method that writes
+(`mapreduce.reports.traces.analysis`).  Each row is a tag, the time, and the fields of the method that writes
 it. Readers skip unknown tags and ignore further fields.
 
 A journal has a bound.  From half of it on, inputs, heavy keys, partition sizes and holders are left out.  At

@@ -10,12 +10,13 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import chain
 from operator import length_hint
-from typing import Any
+from typing import Any, Final
 
 from mapreduce.concurrency import limit_of_reduces
 from mapreduce.context import task as context
 from mapreduce.fragments import Fragment, TapeExtent
 from mapreduce.plan import DEFAULT_SPLIT_BYTES, Split, wide_tasks
+from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.names import is_url
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.line_numbers import LineNumbers
@@ -26,6 +27,7 @@ from mapreduce.tasks.attempts.attempt_output import check_pair
 from mapreduce.tasks.attempts.column_watch import add_seen_columns, seen_columns
 from mapreduce.tasks.attempts.idle_advice import Wholeness
 from mapreduce.tasks.attempts.watching import taken_input
+from mapreduce.tasks.calls.function_origins import DATASETS, MRJOB, STREAMING, interface_of
 from mapreduce.tasks.calls.numbering import Transform
 from mapreduce.tasks.common.orders import (
     MapOrder,
@@ -39,7 +41,6 @@ from mapreduce.tasks.common.orders import (
 from mapreduce.tasks.division.divider import Divider, TapeFull
 from mapreduce.tasks.division.forcing import is_kept_whole
 from mapreduce.tasks.division.input_stamps import Stamp, is_unchanged, stamp_of
-from mapreduce.tasks.division.more_tasks import REPARTITION, more_map_tasks, more_reduce_tasks
 from mapreduce.tasks.division.rest_requests import request_path
 from mapreduce.tasks.division.saving import save_interval_s
 from mapreduce.tasks.division.tape_files import Summary, TapeReader, TapeWriter
@@ -426,3 +427,42 @@ class AttemptDivision(AttemptCalls):
         if step.slices or tasks >= 2 * width or wide_tasks(2 * size_bytes, width) == 1:
             return 1.0
         return min(1.0, max(USUAL_TASKS / tasks, size_bytes / DEFAULT_SPLIT_BYTES))
+
+
+# -- more tasks -----------------------------------------------------------------------------------------
+#
+# Names the option that gives a step more tasks. It depends on the interface that has made the step.
+
+TIMES = 32  # as many tasks as now
+REPARTITION: Final = "put repartition(n) right before the slow function"
+
+
+def more_map_tasks(step: PlannedStep, split: Split) -> str:
+    """Return the advice for a map task with this input."""
+    interface = interface_of(step.mapper)
+    if interface == DATASETS:
+        return REPARTITION
+    if step.after:
+        return f"give the step before it more tasks: if that has a reducer, {more_reduce_tasks(step.mapper)}"
+    reader = type(step.reader).__name__  # the thread that watches the attempt must not import their modules
+    if reader == "Records":
+        return "pass split_bytes=1"
+    if split.end < 0 and not split.files:
+        return "cut the input into more files, since each of these is read whole"
+    size_bytes = max(1, split.size_bytes // TIMES)
+    if interface == STREAMING:
+        return f"pass -D mapreduce.input.fileinputformat.split.maxsize={size_bytes}"
+    if interface == MRJOB:
+        return f"pass --split-size {size_bytes}"
+    advice = f"pass split_bytes={size_bytes} (--split-size {size_bytes})"
+    return f"{advice}, with files of many row groups" if reader == "Parquet" else advice
+
+
+def more_reduce_tasks(reducer: object) -> str:
+    """Return the advice for a reduce task."""
+    interface = interface_of(reducer)
+    if interface == STREAMING:
+        return "pass a larger -numReduceTasks"
+    if interface == MRJOB:
+        return "set a larger mapreduce.job.reduces with --jobconf"
+    return "pass a larger partitions= to its method, Step or Job"

@@ -18,11 +18,14 @@ from contextlib import suppress
 from functools import cached_property, partial
 from itertools import chain, repeat, starmap
 from operator import length_hint
+from time import monotonic
 from typing import TYPE_CHECKING, Any
 
 from mapreduce.concurrency import dataset_stages
+from mapreduce.context import task
 from mapreduce.context import task as context
 from mapreduce.errors import BadKey, TooManyBadRecords
+from mapreduce.instances import InstanceCall, instance_of
 from mapreduce.job import batch_kind, identity
 from mapreduce.plan import Split, task_name
 from mapreduce.planned import PlannedJob, PlannedStep
@@ -36,7 +39,6 @@ from mapreduce.records.values.shown_keys import original_keys, shown_key
 from mapreduce.reports.traces.meter import Meter
 from mapreduce.system.failpoints import interruptible
 from mapreduce.tasks.attempts.damaged_inputs import damage_check
-from mapreduce.tasks.attempts.setup_hook import run_setup
 from mapreduce.tasks.attempts.skipped_records import Skipped, lenient_results
 from mapreduce.tasks.attempts.user_results import items_of, iterable_results, refuse_pairs
 from mapreduce.tasks.calls.inner_calls import job_call
@@ -51,6 +53,8 @@ from mapreduce.tasks.common.orders import (
     TaskProgress,
     task_kind,
 )
+from mapreduce.tasks.division.call_counters import added_since
+from mapreduce.tasks.drawing.running_seeds import drawing_for_setup
 from mapreduce.tasks.state.task_watch import TaskWatch
 
 if TYPE_CHECKING:
@@ -426,3 +430,44 @@ def _run_batches(split: Split) -> Iterator[Batch]:
 
             size_bytes, before = file.tell() - before, file.tell()
             yield ListBatch(split.name, size_bytes, list(zip(keys, values, strict=True)), locate)
+
+
+# -- setup hook -----------------------------------------------------------------------------------------
+#
+# Runs a step's `setup`, but only once in each process that shares a divided task.
+
+
+class _LastRun:
+    """The counters before and after the step's latest `setup` in this process, which `instance_of` keeps."""
+
+    def __init__(self) -> None:
+        self.counters: dict[str, tuple[dict[str, int], dict[str, int]]] = {}  # by the kind of task
+
+    def __call__(self) -> None:
+        pass
+
+
+def run_setup(setup: Callable[[], Any] | None, kind: str, *, continues: bool) -> float:
+    """Run the hook, and build the step's class. Return how long the hook took.
+
+    Args:
+        continues: The attempt goes on with another one's work. If this process has run the hook before, it
+            only adds the same to the counters, as the undivided task would.
+    """
+    call = getattr(setup, "__self__", None)
+    hook = call.users_setup if isinstance(call, InstanceCall) else setup
+    began_at = monotonic()
+    if hook is not None:
+        earlier = instance_of(_LastRun).counters
+        if continues and kind in earlier:
+            task.counters.update(added_since(*earlier[kind]))
+        else:
+            earlier.pop(kind, None)  # it may fail half-way
+            before = dict(task.counters)
+            with drawing_for_setup():
+                refuse_pairs("setup", hook())
+            earlier[kind] = before, dict(task.counters)
+    took_s = monotonic() - began_at
+    if isinstance(call, InstanceCall):
+        call.build()
+    return took_s

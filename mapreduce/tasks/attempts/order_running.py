@@ -6,9 +6,10 @@ Shell: runs user code.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, ExitStack
+from contextlib import AbstractContextManager, ExitStack, nullcontext
 from dataclasses import replace
 from typing import Protocol
+from weakref import WeakSet
 
 from mapreduce.errors import Cause, TaskFailed
 from mapreduce.instances import InstanceCall, enter_step, is_mapper_class
@@ -22,7 +23,6 @@ from mapreduce.system.masks import secrets_among
 from mapreduce.system.own_secrets import hiding
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.attempt_calls import ParentLink
-from mapreduce.tasks.attempts.initializers import initialize
 from mapreduce.tasks.attempts.outgrown import warn_if_outgrown
 from mapreduce.tasks.attempts.task_errors import describe
 from mapreduce.tasks.attempts.watching import AttemptWatch
@@ -44,6 +44,7 @@ from mapreduce.tasks.common.orders import (
     task_kind,
 )
 from mapreduce.tasks.division.tape_files import TapeReader
+from mapreduce.tasks.drawing.global_generators import seeding_for_job
 from mapreduce.tasks.drawing.running_seeds import own_numbers
 from mapreduce.tasks.noticing.surroundings import is_elsewhere, take_notices
 from mapreduce.tasks.ranges.reducing import Cores
@@ -230,3 +231,30 @@ def _with_instance(job: PlannedJob, name: str) -> PlannedJob:
         return job
     call = InstanceCall(step.mapper, batch_kind(step.mapper), step.setup)
     return replace(job, steps={**job.steps, name: replace(step, mapper=call, setup=call.build)})
+
+
+# -- initializers ---------------------------------------------------------------------------------------
+#
+# Runs a session's initializer once in each process, as part of the first task that the process gets.
+#
+# So its errors, its time and the files that it reads count as that task's. If it fails, the next attempt
+# calls it again.
+
+_finished: WeakSet[Callable[[], object]] = WeakSet()
+
+
+def initialize(job: PlannedJob) -> None:
+    """Call the initializers of a job's steps that this process has not run yet."""
+    for step in job.steps.values():
+        if step.initializer is not None and step.initializer not in _finished:
+            with _watching_reads(job), seeding_for_job(step.initializer):
+                step.initializer()
+            _finished.add(step.initializer)
+
+
+def _watching_reads(job: PlannedJob) -> AbstractContextManager[None]:
+    if not job.has_caches:
+        return nullcontext()
+    from mapreduce.tasks.caching.read_watch import setting_up
+
+    return setting_up()

@@ -10,13 +10,15 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain, groupby, repeat
 from operator import itemgetter
-from typing import Any, BinaryIO
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+import msgpack
 
 from mapreduce.context import task as context
 from mapreduce.errors import BadValue, InputError, JobDefinitionError
 from mapreduce.job import Mapper, batch, batch_kind, identity
 from mapreduce.packing.specs.step_inputs import is_among
-from mapreduce.plan import Split, weight_counter
+from mapreduce.plan import Split, most_bytes_of_one, weight_counter
 from mapreduce.planned import PlannedJob, PlannedStep
 from mapreduce.records.columns import require_arrow
 from mapreduce.records.columns.checks import has_typed_rows, is_arrow, runs_on_arrow
@@ -43,7 +45,7 @@ from mapreduce.records.shuffle.run_format import (
     decode_block,
     read_payloads,
 )
-from mapreduce.records.values.columns import short_repr
+from mapreduce.records.values.columns import mark, short_repr
 from mapreduce.records.values.keeping import kept_pairs, kept_rows
 from mapreduce.records.values.keys import Pair
 from mapreduce.records.values.memory_sizes import chunks, next_chunk
@@ -56,9 +58,11 @@ from mapreduce.tasks.attempts.attempt_output import CHUNK_PAIRS
 from mapreduce.tasks.attempts.column_watch import watch_of
 from mapreduce.tasks.attempts.dataset_rows import in_pieces
 from mapreduce.tasks.attempts.skipped_records import lenient_results
-from mapreduce.tasks.attempts.table_weights import Scale
 from mapreduce.tasks.common.orders import MapOrder
 from mapreduce.tasks.ranges.reducing import SLICE_VALUES
+
+if TYPE_CHECKING:
+    import pyarrow as pa
 
 
 def attempt_class(job: PlannedJob, name: str) -> type[Attempt]:
@@ -480,3 +484,71 @@ def _yielding_pairs(mapper: Mapper) -> Mapper:
     if names_rows and kind == "split":
         return batch(kind)(wrapped_chain)
     return batch(kind)(wrapped) if kind else wrapped
+
+
+# -- table weights --------------------------------------------------------------------------------------
+#
+# Weighs the rows that a join's map task would have stored as a table; see `rules.join_partitions`.
+#
+# A row's *weight* is at most its stored bytes, and depends on that row alone. So a column of an unknown
+# layout weighs nothing.
+
+
+class Scale:
+    """Adds up one attempt's rows, until they are too heavy for one partition of a step with this width."""
+
+    def __init__(self, width: int) -> None:
+        self.weight_bytes = 0
+        self._most_bytes = most_bytes_of_one(width)
+        self._pack = msgpack.Packer(default=mark, unicode_errors="ignore").pack
+
+    def of_pairs(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        """Yield the same pairs. Each is weighed before its function may change it."""
+        return chain(self._while_light(pairs), pairs)
+
+    def _while_light(self, pairs: Iterator[Pair]) -> Iterator[Pair]:
+        pack, most_bytes = self._pack, self._most_bytes
+        if self.weight_bytes > most_bytes:
+            return
+        for pair in pairs:
+            try:  # for each row, `suppress` would cost about as much as the weighing
+                self.weight_bytes += len(pack(pair[1]))
+            except (ValueError, TypeError, RecursionError, BadValue):  # the shuffle refuses it
+                pass
+            yield pair
+            if self.weight_bytes > most_bytes:
+                return
+
+    def of_tables(self, tables: Iterator[pa.Table]) -> Iterator[pa.Table]:
+        """Yield the same tables."""
+        for table in tables:
+            if self.weight_bytes <= self._most_bytes:
+                self.weight_bytes += sum(map(_weight_of_column, table.columns))
+            yield table
+
+    def add_block(self, codec: int, payload: bytes) -> None:
+        """Weigh a block of a table that was stored after all."""
+        if codec == ARROW_CODEC:
+            from mapreduce.records.columns.blocks import table_of_block
+
+            list(self.of_tables(iter([table_of_block(codec, payload)])))
+        elif self.weight_bytes <= self._most_bytes:
+            keys, _, values = decode_block(codec, payload)
+            list(self.of_pairs(zip(keys, values, strict=True)))
+
+
+def _weight_of_column(column: Any) -> int:
+    """Tasks may infer other types for a column, so nulls weigh nothing."""
+    import pyarrow as pa
+    import pyarrow.compute as pc
+
+    values: int = len(column) - column.null_count
+    kind = column.type
+    if pa.types.is_struct(kind):
+        return sum(map(_weight_of_column, column.flatten()))
+    if isinstance(kind, pa.ListType | pa.LargeListType | pa.FixedSizeListType) and not pa.types.is_map(kind):
+        return _weight_of_column(pc.list_flatten(column))
+    if kind in (pa.string(), pa.large_string(), pa.binary(), pa.large_binary()):
+        return int(pc.sum(pc.binary_length(column), min_count=0).as_py()) + 4 * values
+    has_fixed_width = pa.types.is_primitive(kind) or isinstance(kind, pa.FixedSizeBinaryType)  # decimals too
+    return int(values * (kind.bit_width // 8)) if has_fixed_width and values else 0

@@ -14,7 +14,7 @@ Shell: runs user code on files.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from itertools import chain, groupby, islice, repeat
 from random import Random
 from typing import Any, BinaryIO
@@ -26,7 +26,7 @@ from mapreduce.job import TotalOrder
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedJob
 from mapreduce.records import compiled
-from mapreduce.records.columns.arrays import Numbers, filled_up, piece_bytes, resized, taken
+from mapreduce.records.columns.arrays import Numbers, filled_up, piece_bytes, resized, table_of, taken
 from mapreduce.records.columns.blocks import read_tables, write_block
 from mapreduce.records.columns.checks import writes_tables
 from mapreduce.records.columns.conversion import keys_of, rows_in_chunks
@@ -37,6 +37,7 @@ from mapreduce.records.columns.plain_rows import Names, key_among, names_of
 from mapreduce.records.columns.reduction import CALL_BYTES, Reduction, SurveyNeeded, UserReduction
 from mapreduce.records.columns.schemas import empty_table
 from mapreduce.records.columns.shuffle import (
+    CONTINUED,
     Sorter,
     TableOutput,
     divided,
@@ -52,9 +53,9 @@ from mapreduce.records.values.columns import short_repr
 from mapreduce.records.values.keys import Pair
 from mapreduce.steps import aggregates, joins, operations, rearranging
 from mapreduce.steps.column_fields import with_csv_types
+from mapreduce.steps.operations import check_absent
 from mapreduce.steps.spilled_blocks import SpilledBlocks
 from mapreduce.system.failpoints import failpoint
-from mapreduce.tasks.attempts.absent_columns import announce_absent, without_notes
 from mapreduce.tasks.attempts.dataset_rows import in_pieces
 from mapreduce.tasks.attempts.row_attempt import RowAttempt
 from mapreduce.tasks.child.task_files import stay_one
@@ -356,3 +357,47 @@ def _frequent_keys(table: pa.Table, key: Names, counts: Numbers | None) -> tuple
     is_frequent = counts >= (LEAST_IN_SAMPLE if len(sample) < len(table) else 1)
     estimates = counts[is_frequent] * len(table) // len(sample)
     return keys_of(taken(sample, rows[is_frequent]), key), estimates.tolist()
+
+
+# -- absent columns -------------------------------------------------------------------------------------
+#
+# Finds a column that a ready-made step needs, and that no map task has seen, as with a misspelt name.
+#
+# One map task cannot tell: the column may be in another task's files. So it fills the column with nulls, and
+# sends every partition a *note*, which is a table without rows whose column names hold the news. A reduce
+# task fails if all map tasks have noted the same column.
+
+_ABSENT = "#absent."
+_PRESENT = "#present."  # the error lists these columns
+
+
+def announce_absent(output: TableOutput, needed: Sequence[str], seen: Collection[str]) -> None:
+    """In a map task, send the note if it has not seen all needed columns."""
+    if absent := [_ABSENT + name for name in needed if name not in seen]:
+        names = absent + [_PRESENT + name for name in seen]
+        output.announce(table_of({name: pa.nulls(0) for name in names}))
+
+
+def without_notes(tables: Iterable[pa.Table], run_count: int, *, is_ready_made: bool) -> Iterator[pa.Table]:
+    """In a reduce task, yield the other tables of its runs.
+
+    Raises:
+        JobDefinitionError: at the end, if no map task has seen a needed column.
+    """
+    notes = []
+    map_tasks = run_count
+    for table in tables:
+        mark = "" if len(table) else table.field(0).name
+        if mark == CONTINUED:  # the same map task has written another run
+            map_tasks -= 1
+        elif is_ready_made and mark.startswith(_ABSENT):
+            notes.append(table.column_names)
+        else:
+            yield table
+    if len(notes) == map_tasks:
+        present = dict.fromkeys(_with_prefix(_PRESENT, chain.from_iterable(notes)))
+        check_absent([_with_prefix(_ABSENT, names) for names in notes], list(present))
+
+
+def _with_prefix(prefix: str, names: Iterable[str]) -> list[str]:
+    return [name.removeprefix(prefix) for name in names if name.startswith(prefix)]

@@ -37,7 +37,7 @@ class Cached:
         on_change, rules: The program's option, and the same with all spellings of its paths.
         inputs: The rows come from these files, folders or patterns.
         written: The calls write these files.
-        run_times: Earlier runs have begun and ended at these times; see `mapreduce.engines.kept.run_times`.
+        run_times: Earlier runs have begun and ended at these times; see `mapreduce.engines.kept.cached_runs`.
         guard: It says what a task does before it pays for many changed files: `FAIL`, `WAIT` or "".
         ignore_edits: The results of all other versions count too, or those that an `EDIT_TEXT` names.
         location: It is what `Caches.opened` has given.

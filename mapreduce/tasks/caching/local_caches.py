@@ -20,6 +20,7 @@ from mapreduce.errors import EnvironmentFailed, UsageError
 from mapreduce.system import durable
 from mapreduce.system.git_ignore import hide_from_git
 from mapreduce.system.warning_lines import warn
+from mapreduce.system.whole_files import discard
 from mapreduce.tasks.caching.result_entries import Entry, Summary, entries_of_notes, first_results, summed
 from mapreduce.tasks.caching.result_logs import LOG, LogReader, claimed, make_folder, summary_of_log
 from mapreduce.tasks.caching.result_store import MIN_FREE_BYTES, files_in
@@ -33,7 +34,6 @@ from mapreduce.tasks.caching.result_tables import (
     version_in_name,
     write_table,
 )
-from mapreduce.tasks.caching.work_locks import work_lock
 
 DAMAGED = ".damaged"
 MAX_OPEN_LOGS = 100
@@ -130,7 +130,7 @@ class LocalCaches:
         job_name: str,  # noqa: ARG002  # here a job ends with its process
         on_wait: Callable[[str], object],
     ) -> AbstractContextManager[None]:
-        """See `mapreduce.tasks.caching.work_locks`."""
+        """See "work locks"."""
         return work_lock(os.path.join(self._root, f"{work}.turn"), on_wait)
 
     def remove(self, name: str) -> None:
@@ -280,3 +280,47 @@ def _merge(folder: str, tables: Sequence[str]) -> None:
         return
     for path in paths:
         os.unlink(path)
+
+
+# -- work locks -----------------------------------------------------------------------------------------
+#
+# Has a job wait while another process of this machine fills the same cache from the same input.
+#
+# Both would miss the same rows at about the same time, and pay twice for most of them. So a job takes a POSIX
+# lock on a file, and writes its process id into it. Such a lock suits in three ways: it ends with its
+# process, forked workers do not inherit it, and the kernel refuses a wait that would never end.
+#
+# The lock only saves calls. So a job that cannot get it runs without it.
+
+_owners: dict[tuple[int, str], object] = {}  # by process id and path; a forked child has none of its parent's
+
+
+@contextmanager
+def work_lock(path: str, on_wait: Callable[[str], object]) -> Iterator[None]:
+    """Hold the lock of this file for the block. `on_wait` gets the id of each process that is awaited."""
+    key, mine = (os.getpid(), path), object()
+    with ExitStack() as stack:
+        # Another job of this process may need its caller to go on. And closing the file would end its lock.
+        if _owners.setdefault(key, mine) is mine:
+            stack.callback(_owners.pop, key)
+            with suppress(OSError):
+                _take(path, on_wait, stack)
+        yield
+
+
+def _take(path: str, on_wait: Callable[[str], object], stack: ExitStack) -> None:
+    os.makedirs(os.path.dirname(path), exist_ok=True)
+    while True:  # repeats whenever another process has released the lock
+        with ExitStack() as attempt:
+            file = attempt.enter_context(open(path, "a+b", buffering=0))
+            try:
+                fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):
+                on_wait(os.pread(file.fileno(), 20, 0).decode(errors="replace") or "?")
+                fcntl.lockf(file, fcntl.LOCK_EX)
+            if os.fstat(file.fileno()).st_nlink:
+                stack.push(attempt.pop_all())
+                stack.callback(discard, path)  # while it is locked, so that a waiting process notices
+                file.truncate(0)
+                file.write(b"%d" % os.getpid())
+                return

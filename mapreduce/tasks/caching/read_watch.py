@@ -428,7 +428,7 @@ class ReadWatch:
         rows = self._running_rows()
         if not rows and not self._watched:
             return
-        if hooks.asker()[0] == hooks.ENGINE:  # it writes its own files while other threads call
+        if hooks.asker()[0] == frame_owners.ENGINE:  # it writes its own files while other threads call
             return
         name = self.paths.name_of(path)
         is_shared = bool(rows) and self._is_older_file(path) and not _naming(rows, path)

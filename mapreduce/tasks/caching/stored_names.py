@@ -4,7 +4,8 @@ A result's pickle names the classes of its values, a row's key names the class o
 names what the function's globals lead to. If such a name changed, users would pay for those calls again. So
 what moves keeps its stored module: enter its new one below.
 
-Readers, errors and the other public names are stored too. Enter them here when they move.
+Readers, errors and the other public names are stored too. Enter them here when they move; a test pins the
+stored module of each.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ result. The first line that applies holds:
 calls are held, and                              then
 ===============================================  ===========================================================
 they have a witness                              they get their last try, unless a status has refused their
-                                                 row; those that fail in all `further_rounds` fall back
+                                                 row; those that fail in all further rounds fall back
 the cache notes them as fallen back              likewise
 fewer than ten are, and rows follow              the next rows are called; ten doubles with each good check,
                                                  and is one if the credit seems spent
@@ -60,6 +60,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from math import inf
 from time import monotonic
@@ -67,30 +68,29 @@ from time import time as unix_time
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from mapreduce.context import task
-from mapreduce.errors import TaskFailed
+from mapreduce.errors import BadValue, TaskFailed
 from mapreduce.fallback_counts import MOST_ROWS
-from mapreduce.fragments import Hold, outage_pause_s
+from mapreduce.fragments import MAX_GOOD_ROW_BYTES, FailedCall, Hold, outage_pause_s
 from mapreduce.instances import step_end
 from mapreduce.system.http_errors import UNPAID
 from mapreduce.system.wait_scale import scaled
 from mapreduce.tasks.attempts.error_lines import error_line
 from mapreduce.tasks.calls.evidence import Evidence
-from mapreduce.tasks.calls.exact_pickles import opened
+from mapreduce.tasks.calls.exact_pickles import opened, pickle_of_row
 from mapreduce.tasks.calls.failed_frames import clear_frames
-from mapreduce.tasks.calls.further_rounds import Rounds
-from mapreduce.tasks.calls.good_rows import GOOD_ROWS, GoodRow, GoodRows, leaving_nothing
 from mapreduce.tasks.calls.held_calls import HeldCall
-from mapreduce.tasks.calls.hold_endings import HoldEndings
+from mapreduce.tasks.calls.retry_rule import pause_s
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
+from mapreduce.tasks.calls.stage_files import StageFiles
 from mapreduce.tasks.calls.stash import Finished, Key, key_of, pickle_of_error
 from mapreduce.tasks.calls.statuses import answer_in
 from mapreduce.tasks.calls.tries import Tried
+from mapreduce.tasks.ranges.guards import readable_counters
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call
     from mapreduce.tasks.caching.cached_calls import CachedCalls
     from mapreduce.tasks.calls.caller import Caller
-
 
 MOST_ERRORS = 64  # a process keeps so many of its stashed errors, each of which may hold a connection
 OUTAGE_S = 120.0
@@ -525,3 +525,218 @@ class Holds:
 
 def _kind_of(error: BaseException) -> tuple[type, int]:
     return type(error), answer_in(error, unix_time()).status
+
+
+# -- further rounds -------------------------------------------------------------------------------------
+#
+# Gives a row further tries while good rows fail too, as under a rate limit without a status.
+#
+# Such a service lets some calls through, so every held row finds a witness, and its last try may still fail
+# by chance. Only the other rows can show that: some of them succeed only at their last try. Bad rows never
+# do, so they alone cause no further call.
+#
+# A row's usual tries are its first round. Each further round is a pause, a try, a witness and a last try. The
+# pause lets a limit recover, and the witness outlasts an outage. A row gets three times as many rounds as any
+# of the latest rows on its machine has needed. So does a check.
+
+LATEST_ROWS = 10
+MARGIN = 3
+MOST_ROUNDS = 20  # their pauses add up to two minutes
+JITTER = 0.5  # with the usual one, a slot may call just behind another in every round
+_FELL_BACK = 0
+
+
+class Rounds:
+    """The outcomes of the latest rows that have come to their last try, for the function with this name."""
+
+    def __init__(self, caller: Caller, name: str) -> None:
+        self._caller = caller  # It is that of the attempt.
+        self._name = f"rounds.{name}"  # This file has the round of each row's success, or `_FELL_BACK`.
+
+    @property
+    def allowed(self) -> int:
+        """A row has so many rounds for now."""
+        needed = max(self._outcomes(), default=_FELL_BACK)
+        return max(1, min(MARGIN * needed, MOST_ROUNDS))
+
+    def succeeded(self, tried: Tried) -> None:
+        """A call has returned. That counts if it has needed its last pause or its last try."""
+        if tried.has_paused_early or tried.failures >= max(1, self._caller.tries.most - 1):
+            self._add(tried.round)
+
+    def fell_back(self, call: HeldCall) -> None:
+        """A call has failed for good."""
+        if call.has_last_try and any(self._outcomes()):
+            self._add(_FELL_BACK)
+
+    def begin_next(self, call: HeldCall) -> float | None:
+        """A call's last try has failed. Begin another round if it gets one, and return its pause."""
+        tried, most = call.tried, self._caller.tries.most
+        if not call.has_last_try or most < 2 or tried.round >= self.allowed:
+            return None
+        tried.round += 1
+        tried.failures = most - 2
+        tried.is_witnessed, tried.has_paused_early = False, True
+        return self.pause_s(tried)
+
+    def pause_s(self, tried: Tried) -> float:
+        """Return the pause before a call's round."""
+        name = self._caller.name_of(tried)
+        if not (name and tried.looks_slow):
+            return 0.0
+        return scaled(pause_s(2, f"{name}/{tried.round}", JITTER))
+
+    def _outcomes(self) -> list[int]:
+        outcomes: list[int] = self._caller.files.read(self._name, [])
+        return outcomes
+
+    def _add(self, outcome: int) -> None:
+        with self._caller.outside():
+            self._caller.files.write(self._name, [*self._outcomes(), outcome][-LATEST_ROWS:])
+
+
+# -- hold endings ---------------------------------------------------------------------------------------
+#
+# Ends an attempt with its held calls, and says what that would cost; `holds` decides when.
+
+
+class HoldEndings:
+    """The ways out of one attempt, for the function with this index in its step."""
+
+    def __init__(self, holds: Holds, caller: Caller, index: int, *, takes_batches: bool) -> None:
+        self._holds = holds  # It knows what the function has done so far.
+        self._caller = caller  # It is that of the attempt.
+        self._index = index  # So many of the user's functions come before it.
+        self._takes_batches = takes_batches  # A call may have several rows.
+
+    @property
+    def are_allowed(self) -> bool:
+        """Whether the attempt may end before any row has worked. That repeats the earlier functions."""
+        return self._caller.setup.may_hold and not (self._holds.is_once and self._index)
+
+    def keep_results(self) -> bool:
+        """Whether the next attempt would repeat no call that has returned."""
+        are_stored = self._holds.cache is not None and len(self._caller.setup.calls) == 1
+        return self._caller.can_resume() or not self._holds.has_results or are_stored
+
+    def are_free(self, calls: Sequence[HeldCall]) -> bool:
+        """Whether the next attempt would repeat less than a check does."""
+        caller, holds = self._caller, self._holds
+        if not self.are_allowed or caller.has_slow_function_before(self._index):
+            return False
+        is_last = self._index + 1 == len(caller.setup.calls)
+        are_first = not caller.row and holds.rows_read <= sum(call.rows for call in calls)
+        has_fed_others = not (holds.cache is None or is_last or are_first)  # with stored results
+        return caller.can_resume() or not (holds.has_results or has_fed_others)
+
+    def end(self, hold: Hold, calls: Sequence[HeldCall], outages: int, good_row: bytes) -> NoReturn:
+        """Raise the last call's error. The engine gets a `FailedCall` with these values."""
+        report = FailedCall(
+            row=self._caller.row or 0,
+            tries=outages,
+            is_resumable=self.keep_results(),
+            may_skip=False,
+            function=self._index,
+            hold=hold,
+            # Stored rows, and batches that are still to be halved, show the step's size too.
+            rows=max(sum(call.rows for call in calls), self._holds.rows_read),
+            is_once=self._holds.is_once,
+            is_in_groups=self._is_in_groups,
+            good_row=good_row,
+        )
+        self._caller.end_held(report, calls[-1].error, self._position_of(calls[-1]))
+
+    def _position_of(self, call: HeldCall) -> str:
+        """Only a message needs this, and finding a line's number can take milliseconds."""
+        cursor = task._input.cursor()
+        task._input.return_to(call.cursor or cursor)
+        position = self._caller.position()
+        task._input.return_to(cursor)
+        return position
+
+    @property
+    def _is_in_groups(self) -> bool:
+        """Whether one record of the task may give the function several rows."""
+        before = self._caller.setup.calls[: self._index]
+        is_expanded = any(one.method in ("flat_map", "map_batches") for one in before)
+        return is_expanded or (self._takes_batches and self._caller.multiple == 1)
+
+
+# -- good rows ------------------------------------------------------------------------------------------
+#
+# Keeps some rows that have worked, so that any process of a machine can check them; see `holds`.
+
+GOOD_ROWS = 3  # a process shares so many, and a check tries so many: one may have gone bad
+
+GoodRow = tuple[str | None, RowSnapshot]
+"""A row or a batch behind its `task.input_path`."""
+
+
+class GoodRows:
+    """The good rows of the function with this name, as one process knows them.
+
+    Attributes:
+        latest: It has succeeded last in this process.
+        wants_more: This process has not shared enough yet.
+    """
+
+    def __init__(self, files: StageFiles, name: str) -> None:
+        self.latest: GoodRow | None = None
+        self.wants_more = True
+        self._files = files  # One of them has the pickles of the rows.
+        self._name = f"good rows.{name}"  # It is that file.
+        self._shared = 0  # This process has shared so many.
+        self._exist = False  # The file has been seen.
+
+    def __iter__(self) -> Iterator[GoodRow]:
+        if self.latest is not None and self.latest[1].is_complete:
+            yield self.latest
+        for pickled in self._files.read(self._name, []):
+            path, row = opened(pickled)
+            yield path, RowSnapshot(row)
+
+    @property
+    def exist(self) -> bool:
+        """Whether some row has worked, be it one that cannot be called again."""
+        self._exist = self._exist or self._files.read(self._name) is not None
+        return self._exist
+
+    def share(self, rows: Sequence[GoodRow], *, may_repeat: bool) -> None:
+        """Tell the other processes that these rows have worked."""
+        self._exist = True
+        self._shared += len(rows)
+        self.wants_more = self._shared < GOOD_ROWS
+        pickles = []
+        for path, argument in rows:
+            if argument.is_complete and may_repeat:
+                with suppress(BadValue, MemoryError):
+                    pickles.append(pickle_of_row((path, argument.copy())))
+        known = self._files.read(self._name, [])
+        self._files.write(self._name, list(dict.fromkeys(pickles + known))[:GOOD_ROWS])
+
+    def for_other_machines(self) -> bytes:
+        """Return a `FailedCall.good_row`, or b"" if none is small enough."""
+        packed = (pickle_of_row((self._name, one)) for one in self._files.read(self._name, []))
+        return next((one for one in packed if len(one) <= MAX_GOOD_ROW_BYTES), b"")
+
+    def take_from_other_machine(self, packed: bytes) -> None:
+        """Use such a row if it is of this function, and none is known here."""
+        name, pickled = opened(packed)
+        if name == self._name and not self.exist:
+            self._files.write(name, [pickled])
+
+
+@contextmanager
+def leaving_nothing(path: str | None) -> Iterator[None]:
+    """Enclose a check of a row from this file."""
+    counts, cursor = dict(readable_counters()), task._input.cursor()
+    report, task._report_skipped = task._report_skipped, None
+    if path is not None:
+        task.input_path = path
+    try:
+        yield
+    finally:
+        task._report_skipped = report
+        task._input.return_to(cursor)
+        readable_counters().clear()
+        readable_counters().update(counts)

@@ -35,7 +35,7 @@ class Tried:
         waits: It has had these free waits.
         is_witnessed: It goes to the fallback once it has no try left; see `holds`.
         is_excused: It has needed no witness for that, so nothing shows that its rows are bad.
-        round: It counts from 1; see `further_rounds`.
+        round: It counts from 1; see "further rounds" in `holds`.
         looks_slow: See `FailedTry`.
         has_paused_early: Its pause has come before its last try but one.
     """

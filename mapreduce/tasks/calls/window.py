@@ -9,10 +9,10 @@ call then goes to its fallback, or raises its error. Only the attempt's own thre
 
 ===============  ===========================================================
 `window_calls`   a call's states
-`window_flight`  what follows each try: a pause, a retry, or a held call
+`window_flight`  what follows each try: a pause, a retry, or a held call;
+                 the cache and the stash, which spare calls;
+                 whether dividing would save time
 `window_tries`   starts the tries (`call_runners`), within their limits
-`window_reuse`   the cache and the stash, which spare calls
-`window_pace`    whether dividing would save time
 ===============  ===========================================================
 
 An attempt that ends early leaves the finished calls behind its turn in the `stash`.
@@ -26,7 +26,7 @@ Why it is safe
 2. *A save holds only calls that have had their turn*, like any other.
 3. *No row runs here and elsewhere.* Before an attempt gives up its rest, it reads no further, and all calls
    have their turn: the window is *drained*. Fewer calls run meanwhile, so it gives up rows only if many are
-   left (`window_pace`).
+   left (`window_flight`).
 4. *A row is blamed for good only by a try that ran alone.* After a crash, the mark names the oldest running
    call, which may be innocent. A row that has ended an attempt runs alone, and is saved when it succeeds.
    Behind it the window reaches only as far ahead as the turn has come since. So each further crash names a

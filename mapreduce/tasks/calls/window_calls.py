@@ -17,7 +17,7 @@ DOUBTED  no call is left that could be one                           FAILED
 PAUSING  its pause is over, and it has a fallback and one try left   HELD
 HELD     it has a witness (`holds`)                                  READY
 HELD     likewise, but it has no last try                            FAILED
-RUNNING  its last try fails, but it has `further_rounds`             PAUSING
+RUNNING  its last try fails, but it has further rounds               PAUSING
 FAILED   it gets such a round by its turn                            PAUSING
 =======  ==========================================================  =======
 

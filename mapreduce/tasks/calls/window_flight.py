@@ -14,10 +14,12 @@ Shell: reads the clock.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
 from heapq import heappop, heappush
 from itertools import count
 from math import inf
+from queue import SimpleQueue
 from time import monotonic
 from typing import TYPE_CHECKING, Any
 
@@ -30,17 +32,17 @@ from mapreduce.tasks.calls.fallbacks import GivenUp
 from mapreduce.tasks.calls.held_calls import HeldCall
 from mapreduce.tasks.calls.inner_calls import CallTimeout
 from mapreduce.tasks.calls.retry_rule import Decision, Then
-from mapreduce.tasks.calls.row_snapshots import RowSnapshot
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot, released
+from mapreduce.tasks.calls.stash import Finished, Key, key_of
 from mapreduce.tasks.calls.telling import tell_retry
 from mapreduce.tasks.calls.tries import FailedTry
 from mapreduce.tasks.calls.window_calls import InputPath, Room, State, WindowCall
-from mapreduce.tasks.calls.window_pace import WindowPace
-from mapreduce.tasks.calls.window_reuse import WindowReuse
 from mapreduce.tasks.calls.window_tries import WindowTries
 
 if TYPE_CHECKING:
+    from mapreduce.tasks.caching.cached_calls import Lookup
+    from mapreduce.tasks.calls.caller import Caller
     from mapreduce.tasks.calls.overlapping_function import OverlappingFunction
-
 
 # Values of `witness_from`.
 _ANY_SUCCESS = -inf  # the function may have a mistake
@@ -401,3 +403,148 @@ class Flight:
         self.count += 1
         self._finish(call, State.FAILED)
         self.fallback.holds.stash_call(call.held)
+
+
+# -- window pace ----------------------------------------------------------------------------------------
+#
+# The pace of calls that overlap. Results come in bursts, so the time between two turns says nothing.
+
+ROUNDS = 4  # so many times `in_flight` calls count as recent
+LEAST_CALLS = 64  # so that the rare slow ones are among them
+
+
+class WindowPace:
+    """Follows the recent calls of a window with so many in flight. Stored results are no calls."""
+
+    def __init__(self, in_flight: int) -> None:
+        self._in_flight = in_flight  # The window has at most so many calls at once.
+        # Of the calls that have succeeded last. Each check adds up thousands, so they are plain numbers.
+        most = max(LEAST_CALLS, ROUNDS * in_flight)
+        self._began_at: deque[float] = deque(maxlen=most)  # Their starts.
+        self._took_s: deque[float] = deque(maxlen=most)  # Their durations.
+        self._rows: deque[int] = deque(maxlen=most)  # Their sizes.
+
+    def returned(self, began_at: float, now: float, rows: int) -> None:
+        """A call for so many rows has succeeded."""
+        self._began_at.append(began_at)
+        self._took_s.append(now - began_at)
+        self._rows.append(rows)
+
+    @property
+    def row_s(self) -> float:
+        """How long the window has lately taken for a row, with all its waits; 0 before `in_flight` calls."""
+        if len(self._rows) < self._in_flight:
+            return 0.0
+        return (self._began_at[-1] + self._took_s[-1] - self._began_at[0]) / max(1, sum(self._rows))
+
+    def saved_s(self, rows: float, oldest_s: float) -> float:
+        """Return how much sooner so many rows end if one more share takes half of them.
+
+        First the window must drain. Its threads then idle from the end of a usual call to that of the
+        slowest.
+
+        Args:
+            oldest_s: The oldest running call has taken this long so far.
+        """
+        times_s = self._took_s or [0.0]
+        idle_s = max(oldest_s, *times_s) - sum(times_s) / len(times_s) / 2
+        return rows * self.row_s / 2 - idle_s
+
+
+# -- window reuse ---------------------------------------------------------------------------------------
+#
+# Spares a window's calls: by the function's cache, by a running call of the same row, or by the `stash`.
+
+
+class WindowReuse:
+    """The stored results of one function in one attempt.
+
+    Attributes:
+        cache: It is the function's, or None. It is opened now, so that it is closed after the window.
+        stash: It has what earlier attempts have not used.
+        sharing: It has the SHARING calls, by each key of the cache that another call is computing.
+    """
+
+    def __init__(self, calls: OverlappingFunction, caller: Caller, room: Room) -> None:
+        self._fallback = caller.fallback_of(calls.call)  # It is None unless the user has given one.
+        self.stash = caller.stash_of(caller.index_of(calls.call))
+        self.cache = calls.open_cache()
+        self.sharing: dict[bytes, list[WindowCall]] = {}
+        self._caller = caller  # It numbers the calls.
+        self._takes_batches = calls.takes_batches  # A call may have several rows.
+        self._room = room  # Results count against it.
+
+    # -- the cache ---------------------------------------------------------------------------------------
+
+    def has_misses(self, call: WindowCall, in_flight: int) -> bool:
+        """Look a call's rows up, beside so many others. Unless it is to be made, it is DONE or SHARING."""
+        assert self.cache is not None
+        lookup = self.cache.looked_up(call.rows)
+        shared = next((key for key in lookup.missing if key in self.sharing), None)
+        if shared is not None:
+            call.state = State.SHARING
+            self.sharing[shared].append(call)
+            return False
+        call.lookup = lookup
+        self._room.weigh(call, lookup.stored)
+        if not lookup.missing:
+            call.state = State.DONE
+            return False
+        self.cache.prepare_call(lookup.missing, in_flight)
+        self.sharing.update((key, []) for key in lookup.missing)
+        return True
+
+    def store(self, lookup: Lookup, one: Try) -> None:
+        """A try has returned, and its results go to the cache at once."""
+        assert self.cache is not None
+        one.results = self.cache.store(lookup.missing, iter(released(one.results)), one.listed)
+
+    def sharers(self, lookup: Lookup) -> list[WindowCall]:
+        """The call for these misses is over. Return those that have waited for its rows."""
+        return [other for key in lookup.missing for other in self.sharing.pop(key, ())]
+
+    # -- the stash ---------------------------------------------------------------------------------------
+
+    def number_of(self, call: WindowCall) -> int:
+        """Return the number by which the stash knows a call."""
+        row = self._caller.numbering.row_of(call.number) if call.read else None
+        return self._caller.number if row is None else row
+
+    def _key_of(self, call: WindowCall, *, is_stored: bool) -> Key | None:
+        rows = call.rows if is_stored else call.argument(is_batch=self._takes_batches)
+        return key_of(self.number_of(call), rows)
+
+    def recall(self, call: WindowCall) -> bool:
+        """Give a call the `held` failure or the `last` try that an earlier attempt has left, if any."""
+        is_stored = call.state is State.DONE
+        key = self._key_of(call, is_stored=is_stored)
+        earlier = self.stash.take(key) if self._fallback is None else self._fallback.holds.recalled(key)
+        if isinstance(earlier, HeldCall) and not is_stored:
+            call.held, call.error = earlier, earlier.error
+            return True
+        if not isinstance(earlier, Finished) or is_stored != (call.lookup is not None):
+            return False
+        call.last = Try(list, SimpleQueue(), counters=Counter(earlier.counters), listed=earlier.listed)
+        call.last.results = earlier.results
+        self._room.weigh(call, earlier.results)
+        return True
+
+    def stash_call(self, call: WindowCall) -> bool:
+        """Leave a DONE call to another attempt. Return whether that will have its results."""
+        one = call.last
+        if one is None:  # its rows have stored results
+            return True
+        is_stored = call.lookup is not None
+        results = one.results if is_stored else released(one.results)
+        finished = Finished(results, dict(one.counters), one.listed)
+        return self.stash.add(self._key_of(call, is_stored=is_stored), finished, one)
+
+    def stash_finished(self, calls: Iterable[WindowCall]) -> bool:
+        """The same for all of these calls that are over. Return whether none is lost."""
+        is_complete = True
+        for call in calls:
+            if call.state is State.DONE:
+                is_complete &= self.stash_call(call)
+            elif call.state is State.FAILED and call.held is not None and self._fallback is not None:
+                is_complete &= self._fallback.holds.stash_call(call.held)
+        return is_complete

@@ -12,7 +12,7 @@ itself. Otherwise an attempt is spent on a *trial*. It tries these rows, until o
 2. the other rows of its own task, from `FailedCall.witness_row` on.
 
 A trial drops its results and ends its attempt, so it cannot show in an output.
-`mapreduce.engines.protocol.row_trials` decides where it is held, and when to give up.
+`mapreduce.engines.protocol.failed_calls` decides where it is held, and when to give up.
 
 Shell: runs user code, reads the clock, and shares files with the stage's other attempts on this machine.
 """

@@ -8,31 +8,41 @@ from __future__ import annotations
 import gc
 import os
 import signal
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext, suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from mapreduce.context import TaskContext, task
 from mapreduce.errors import JobError
 from mapreduce.instances import leave_step
-from mapreduce.packing.user_code.code import Code, replace_job
+from mapreduce.packing.user_code import class_table, held_sources
+from mapreduce.packing.user_code.code import Code, carried_module, executing_user_code, replace_job, unpack
+from mapreduce.packing.user_code.inherited.preamble import setup_in, without_setup
+from mapreduce.packing.user_code.inherited.script_setup import adopt
+from mapreduce.packing.user_code.pickles import opened
+from mapreduce.packing.user_code.repeated_imports import protecting_files
+from mapreduce.packing.user_code.revised import updating
 from mapreduce.packing.user_code.revised.revisions import Revision
 from mapreduce.packing.user_code.unloading import Unloader
 from mapreduce.planned import PlannedJob
 from mapreduce.records.values.kinds import forget_kinds
-from mapreduce.tasks.child.copied_classes import CopiedClasses
+from mapreduce.system.annotations import LAZY_ATTRIBUTES
+from mapreduce.system.difference_rule import Difference, report_prevented
+from mapreduce.system.sharing.worker_files import MOUNT_POINT
+from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.child.descendants import Descendants
-from mapreduce.tasks.child.job_loading import load, load_as_the_script
+from mapreduce.tasks.child.shared_folder import adopt_script, current_folder
 from mapreduce.tasks.child.task_files import SharedRuns
 from mapreduce.tasks.common.call_marks import CallMark, mark_path
 from mapreduce.tasks.common.orders import STACK_SIGNAL, StepSetup, crash_path
-from mapreduce.tasks.noticing import surroundings
+from mapreduce.tasks.noticing import hooks, surroundings
 from mapreduce.tasks.starting.imports import Imports
 
 if TYPE_CHECKING:
     from mapreduce.engines.kept.recording import Recorder
     from mapreduce.tasks.attempts.order_running import Recording
-
 
 # Earlier jobs are freed once their pickles total this much. A loop of small jobs seldom pays for that search.
 MAX_STALE_BYTES = 256 << 10
@@ -218,3 +228,138 @@ def _tell_crashes(work_dir: str) -> Iterator[None]:
         yield
         faulthandler.unregister(ending)
         faulthandler.disable()
+
+
+# -- copied classes -------------------------------------------------------------------------------------
+#
+# Keeps what a job's tasks add to the script's classes from the next job of a warm worker (G12).
+#
+# Those classes travel by value. If cloudpickle has met one before, it reuses that class and assigns the
+# pickled attributes, so an attribute that a task has added would stay. Then the next job gets new classes.
+# Deleting the attribute would break a library that prepares each class once.
+#
+# Unchanged classes are reused, since caches by type may hold every earlier one, with its methods' globals.
+
+_ADDED_BY_PYTHON = frozenset({"__annotations__", "__slotnames__", *LAZY_ATTRIBUTES})
+
+
+class CopiedClasses:
+    """The names that each class had when the latest job was loaded."""
+
+    def __init__(self) -> None:
+        self._names: dict[str, frozenset[str]] = {}
+
+    def note(self) -> None:
+        """A job has been loaded."""
+        self._names = {
+            class_id: _ADDED_BY_PYTHON.union(vars(kind)) for class_id, kind in class_table.classes().items()
+        }
+
+    def forget_changed(self) -> None:
+        """Have the next pickle make those classes anew that tasks may have extended."""
+        classes = class_table.classes()
+        noted = classes.keys() & self._names.keys()  # the others have come with rows
+        is_any_extended = any(vars(classes[class_id]).keys() - self._names[class_id] for class_id in noted)
+        reused = set() if is_any_extended else noted  # any of them may inherit from the extended one
+        for class_id in classes.keys() - reused:
+            class_table.forget(class_id)
+        if len(reused) < len(classes):
+            forget_kinds()
+
+
+# -- job loading ----------------------------------------------------------------------------------------
+#
+# Loads a job in a child process, with the setup of its script.
+
+
+def load_as_the_script(code: Code, revision: Revision | None) -> PlannedJob | JobError:
+    """Return the job or its error, in a process of its own. Its imports protect the user's files."""
+    with protecting_files(partial(_is_users, code), hooks.unheard) as findings:
+        job = _load_with_setup(code, revision)
+    for finding in findings:
+        report_prevented(Difference(finding))
+    if findings and isinstance(job, JobError):  # the import may have failed for what was left out
+        return type(job)(f"{findings[0]}; without that: {job}").because(job.cause_code)
+    return job
+
+
+def _is_users(code: Code, location: str) -> bool:
+    """Whether a path is the submitter's too. An import may well rewrite a file that is only its host's."""
+    if not code.environment.is_elsewhere:
+        return True
+    from mapreduce.records.inputs.identities import network_source
+    from mapreduce.system.sharing.paths import is_below
+
+    folder = current_folder()
+    if folder is not None and (name := folder.name_of(location)) is not None:
+        return folder.shared.copies_back(name)
+    if any(own and is_below(location, os.path.realpath(own)) for own in (code.work_folder, code.sys_path[0])):
+        return False
+    with hooks.unheard():
+        return _has_submitters_files(code) or bool(network_source(os.lstat(location).st_dev))
+
+
+def _has_submitters_files(code: Code) -> bool:
+    if (folder := current_folder()) is not None:
+        return bool(folder.host.originals)
+    origin = dict(code.origins).get("", "")
+    return os.path.isdir(origin) and not os.path.exists(os.path.join(origin, MOUNT_POINT))
+
+
+def _load_with_setup(code: Code, revision: Revision | None) -> PlannedJob | JobError:
+    setup = setup_in(code.job)
+    if setup is None:
+        return load(code, revision)
+    adopt(setup, is_loaded=False)
+    job = load(code, revision)
+    if isinstance(job, JobError) and len(setup.argv) > 1:
+        job = _load_without_arguments(code, revision, job)
+    adopt(setup, is_loaded=True, script=carried_module())
+    updating.restore_initializers_setup()
+    return job
+
+
+def _load_without_arguments(
+    code: Code, revision: Revision | None, first_error: JobError
+) -> PlannedJob | JobError:
+    """Try again, since a module may open a file that an argument names and only the client has.
+
+    The globals that depend on the arguments come with the job
+    (`mapreduce.packing.user_code.state.imported_values`).
+    """
+    del sys.argv[1:]
+    job = load(code, revision)
+    if isinstance(job, JobError):
+        return first_error
+    warn(
+        "workers import your modules without the script's arguments, and get only the globals computed from "
+        f"them; read arguments in the script to avoid this error: {first_error}"
+    )
+    return job
+
+
+def load(code: Code, revision: Revision | None = None) -> PlannedJob | JobError:
+    """Return the job, or the error that answers its first order."""
+    try:
+        is_update = updating.can_update(revision)
+        with updating.loading(revision):
+            job = _opened_in_place(code) if is_update else unpack(code)
+            if revision is not None and revision.named:
+                updating.name_definitions(vars(job.steps[job.last_step].mapper)["definitions"])
+        adopt_script()
+        for name, step in job.steps.items():
+            # Import Arrow now, so that a peer can preload it, or say that it is missing.
+            if step.uses_tables or (step.then is not None and step.then.uses_tables):
+                from mapreduce.tasks.attempts.row_attempt import attempt_class
+
+                attempt_class(job, name)
+        return job
+    except JobError as error:
+        return error
+
+
+def _opened_in_place(code: Code) -> PlannedJob:
+    held_sources.serve(code.sources)
+    with executing_user_code(code.file or "the job"):
+        job: PlannedJob = opened(without_setup(code.job))
+    return job

@@ -18,13 +18,17 @@ Shell: the process that runs user code.
 from __future__ import annotations
 
 import _thread
+import fcntl
 import gc
+import io
 import os
 import pickle
 import signal
 import socket
 import struct
 import sys
+import termios
+import time
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, ExitStack, nullcontext, suppress
 from enum import Enum, auto
@@ -48,12 +52,10 @@ from mapreduce.system.kernel_figures import keep_figures_open
 from mapreduce.system.machine import raise_descriptor_limit
 from mapreduce.tasks.attempts.call_batch import end_calls, end_task_of_calls, run_batch
 from mapreduce.tasks.attempts.task_errors import no_debugger
-from mapreduce.tasks.child.beginning_anew import ContinuedStream, begin_anew
 from mapreduce.tasks.child.child_state import ChildState
 from mapreduce.tasks.child.exit_work import has_exit_work
 from mapreduce.tasks.child.fresh_globals import CopyEnded, can_be_copied, end_as, flush_streams, run_in_copy
 from mapreduce.tasks.child.order_stream import OrderStream, as_sent
-from mapreduce.tasks.child.output_drain import OutputDrain
 from mapreduce.tasks.child.passed_rows import PassedRows, restart_after
 from mapreduce.tasks.child.shared_folder import install_folder, stay_in_folder
 from mapreduce.tasks.common.killing import adopt_orphans
@@ -90,7 +92,6 @@ from mapreduce.tasks.temporary.listing import temporary_files
 
 if TYPE_CHECKING:
     from io import BufferedReader
-
 
 _LENGTH = struct.Struct("<I")
 # The default thresholds make a collection of every 700th new container; grouping makes millions that
@@ -507,3 +508,87 @@ def _as_last(packed: bytes) -> bytes:
     assert isinstance(report, TaskDone | TaskError), "it answers a task"
     report.is_spent = True
     return pack_report(report)
+
+
+# -- beginning anew -------------------------------------------------------------------------------------
+#
+# Replaces a child's program by a new interpreter, which goes on with the same socket.
+
+
+class ContinuedStream:
+    """Reads the parent's messages, also across a restart by `begin_anew`.
+
+    The old interpreter may have received bytes that it had not handled yet. It leaves them in a file, whose
+    descriptor is the new one's argument. They are read first, and then the socket.
+    """
+
+    def __init__(self, stream: io.BufferedReader) -> None:
+        self._stream = stream
+        self._inherited = io.BytesIO()
+        for descriptor in sys.argv[1:]:
+            with open(int(descriptor), "rb") as sent:
+                self._inherited = io.BytesIO(sent.read())
+        del sys.argv[1:]
+
+    def read(self, size_bytes: int) -> bytes:
+        """Return so many bytes, or fewer at the end."""
+        inherited = self._inherited.read(size_bytes)
+        return inherited + self._stream.read(size_bytes - len(inherited))
+
+    def unread(self, channel: socket.socket) -> bytes:
+        """Return what has left the socket, and was not read yet."""
+        channel.setblocking(False)
+        try:
+            return self._inherited.read() + self._stream.peek()
+        finally:
+            channel.setblocking(True)
+
+
+def begin_anew(channel: socket.socket, first: bytes, variables: Mapping[str, str] = {}) -> NoReturn:
+    """Start the interpreter with further variables. It reads these bytes before those of the socket."""
+    from tempfile import TemporaryFile
+
+    from mapreduce.tasks.starting.interpreter import child_command
+
+    # Without a name, as the job may be over by now, and its directory gone.
+    with TemporaryFile() as sent:
+        sent.write(first)
+        sent.seek(0)
+        for descriptor in (sent.fileno(), channel.fileno()):
+            os.set_inheritable(descriptor, True)
+        command = [*child_command(channel.fileno()), str(sent.fileno())]
+        os.execve(sys.executable, command, {**os.environ, **variables})
+
+
+# -- output drain ---------------------------------------------------------------------------------------
+#
+# Lets a child's parent see output at once, and know which task printed it.
+#
+# Output and reports travel apart, and a child begins its next task right after a report. So the child reports
+# only when its output pipe is empty. When the parent finds the pipe readable, the task that printed is
+# therefore still running, and the reports of all earlier tasks have arrived. The parent takes those first,
+# and then reads the pipe once. A task that prints nothing pays one system call.
+
+FIRST_PAUSE_S = 0.000_05
+LAST_PAUSE_S = 0.1  # then it gives up, after about a second: a thread of user code may print for ever
+PAUSE_GROWTH = 1.1
+_EMPTY = bytes(4)
+
+
+class OutputDrain:
+    """Waits until the parent has read a child's output. Make it once, before user code can redirect that."""
+
+    def __init__(self) -> None:
+        self._pipe = os.dup(1)
+        if isinstance(sys.stdout, io.TextIOWrapper):
+            sys.stdout.reconfigure(line_buffering=True)
+
+    def wait(self) -> None:
+        """Return when the parent has read all that was printed."""
+        pause_s = FIRST_PAUSE_S
+        try:
+            while pause_s < LAST_PAUSE_S and fcntl.ioctl(self._pipe, termios.FIONREAD, _EMPTY) != _EMPTY:
+                time.sleep(pause_s)
+                pause_s *= PAUSE_GROWTH
+        except OSError:
+            pass  # user code closed the descriptor

@@ -50,7 +50,7 @@ Why it is safe
    and ignored if its file has been replaced (`input_stamps`). A peer syncs a tape within seconds, and at once
    if it replaces others (`mapreduce.engines.ring.worker.saves`).
 6. *A failed call leaves nothing.* Its counts and its entries on the tape are taken back, and its rows are
-   restored (`row_copies`). If a result has reached the task's output, that attempt fails, and its output with
+   restored (`taping`). If a result has reached the task's output, that attempt fails, and its output with
    it.
 7. *A save ends between two calls*, and only a function that could be divided makes one. So it is a tape
    like any other, and points 1 to 3 hold for it.

@@ -16,27 +16,28 @@ Shell: runs user code, and reads the clock.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+import pickle
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
 from enum import Enum, auto
-from itertools import chain, islice
+from itertools import chain, groupby, islice
 from math import inf
 from time import monotonic
 from typing import Any
 
 from mapreduce.context import task
-from mapreduce.errors import BadValue
+from mapreduce.errors import BadValue, InputError
 from mapreduce.fragments import RestRequest, TapeExtent
 from mapreduce.plan import Split
+from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.calls.call_costs import COST_FRACTION, SLOW_ROW_S
 from mapreduce.tasks.calls.exact_pickles import pickle_of_row
 from mapreduce.tasks.calls.function_origins import DATASETS, interface_of
 from mapreduce.tasks.calls.numbering import Transform
-from mapreduce.tasks.division.replaying import Replay
 from mapreduce.tasks.division.rest_requests import take_request
-from mapreduce.tasks.division.row_storing import RowStore
 from mapreduce.tasks.division.saving import SavePoint
-from mapreduce.tasks.division.tape_files import Summary
+from mapreduce.tasks.division.tape_files import Summary, TapeReader, TapeWriter
 from mapreduce.tasks.division.taped_run import RunSetup, TapedAttempt, TapedRun, why_not_taped
 from mapreduce.tasks.division.whole_reasons import Advised, undeclared
 
@@ -382,3 +383,132 @@ class Divider(TapedRun):
         self._purity.examine()
         self._why_whole = self._why_whole or undeclared(problem)
         self.taping.give_up(self.taping.error)
+
+
+# -- replaying ------------------------------------------------------------------------------------------
+#
+# Gives a task the results on its tapes, in step with its rows, instead of calling the function.
+
+
+class Replay:
+    """The tapes of one attempt, in order. `multiple` is the size of the function's batches.
+
+    `advance` is called for each row.
+
+    Attributes:
+        stop: They cover the rows before this one.
+        is_complete: Those are known to be all rows of the task.
+        function_s: Their calls have taken this long.
+        summaries: Each tape has one.
+    """
+
+    def __init__(self, tapes: Sequence[Split], multiple: int, advance: Callable[[], None]) -> None:
+        readers = list(map(TapeReader, tapes))
+        self.summaries = [reader.summary for reader in readers]
+        self.stop = 0
+        for summary in self.summaries:
+            if summary.start != self.stop:
+                raise DamagedRun(f"a tape begins at row {summary.start:,} instead of {self.stop:,}")
+            self.stop = summary.stop
+        self.is_complete = any(0 < summary.input_rows == self.stop for summary in self.summaries)
+        self.function_s = sum(summary.function_s for summary in self.summaries)
+        self._advance = advance  # It renews the time limit.
+        self._multiple = multiple  # A batch has so many rows.
+        self._number = 0  # The next row has this number.
+        self._entries = chain.from_iterable(reader.entries() for reader in readers)  # These follow `_entry`.
+        self._entry = next(self._entries, None)  # It is the next one to give; None after the last.
+
+    @property
+    def is_over(self) -> bool:
+        """Whether all covered rows have come."""
+        return self._number >= self.stop
+
+    def results(self, rows: Iterator[Any]) -> Iterator[Any]:
+        """Yield the results of these rows, as far as the tapes go."""
+        for _ in rows:
+            self._number += 1
+            self._advance()
+            while self._entry is not None and self._entry[0] <= self._number:
+                _, content = self._entry
+                self._entry = next(self._entries, None)
+                if isinstance(content, list):
+                    yield content[0]
+                elif isinstance(content, str):
+                    task.report_skipped(content)
+                else:
+                    yield pickle.loads(content)
+            if self.is_over:
+                break
+        self._number += -self._number % self._multiple
+        if self.is_over:
+            for summary in self.summaries:
+                task.counters.update(summary.counters)
+
+    def check_end(self, name: str) -> None:
+        """Raise `InputError` if the input had fewer rows than before."""
+        if not self.is_over or self._entry is not None:
+            raise InputError(f"{name} has changed while the job read it; run the job again")
+
+
+# -- row storing ----------------------------------------------------------------------------------------
+#
+# Adds the remaining rows of a divided task to its tape, many in one pickle. All other slots wait for this.
+#
+# Only our readers make these rows, and they never change one that they have given.
+
+PICKLE_BYTES = 64 << 10
+MOST_ROWS = 128  # in one pickle
+
+
+@dataclass(eq=False, repr=False, kw_only=True)
+class RowStore:
+    """Stores rows until the tape has `most_bytes`, or the row `stop` has come, and a batch is complete.
+
+    Attributes:
+        number: The next row has this number.
+        place: It says where the latest row comes from.
+        advance: It is called for each pickle.
+        tape: It gets the rows.
+        multiple: A batch has so many rows.
+        most_bytes, stop: The first of them that is reached ends the storing.
+    """
+
+    tape: TapeWriter
+    number: int
+    multiple: int
+    most_bytes: float
+    stop: float
+    place: Callable[[], str]
+    advance: Callable[[], None]
+    _wanted: int = 1  # The next pickle should have so many rows.
+
+    def add(self, rows: Iterator[Any]) -> bool:
+        """Store rows, of which the last ends a batch. Return False if the tape takes no more."""
+        context = vars(task)
+        for input_path, of_file in groupby(rows, lambda _: context.get("input_path", "")):
+            while some := [(self.place(), row) for row in islice(of_file, self._next_count())]:
+                if not self._add(input_path, some) or (self._is_full and not self.number % self.multiple):
+                    self.number -= self.number % self.multiple
+                    return False
+        self.number += -self.number % self.multiple
+        return True
+
+    @property
+    def _is_full(self) -> bool:
+        return self.tape.size_bytes >= self.most_bytes or self.number >= self.stop
+
+    def _next_count(self) -> int:
+        return 1 if self._is_full else int(min(self._wanted, self.stop - self.number))
+
+    def _add(self, input_path: str, some: list[tuple[str, Any]]) -> bool:
+        before_bytes = self.tape.size_bytes
+        try:
+            self.tape.add_rows(self.number, input_path, *zip(*some, strict=True))
+        except (BadValue, MemoryError):
+            return False
+        self.number += len(some)
+        row_bytes = (self.tape.size_bytes - before_bytes) / len(some)
+        fitting = int(min(PICKLE_BYTES, self.most_bytes - self.tape.size_bytes) / row_bytes)
+        self._wanted = max(1, min(2 * self._wanted, MOST_ROWS, fitting))
+        self.advance()
+        return True

@@ -15,27 +15,33 @@ Shell: runs user code, and reads the clock.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from itertools import chain, islice
 from math import inf
-from time import monotonic
-from typing import Any, Protocol
+from time import monotonic, thread_time
+from typing import Any, NamedTuple, Protocol
 
 from mapreduce.context import task
 from mapreduce.errors import BadValue
 from mapreduce.records.values.keeping import kept_pairs
+from mapreduce.system.core_waits import ran_and_waited_s
 from mapreduce.tasks.attempts.skipped_records import Skipped
-from mapreduce.tasks.calls.call_costs import COST_FRACTION, LONG_CALL_S, VALUE_COST_S
+from mapreduce.tasks.calls.call_costs import (
+    CHECK_EVERY_S,
+    COST_FRACTION,
+    LONG_CALL_S,
+    SLOW_ROW_S,
+    VALUE_COST_S,
+)
 from mapreduce.tasks.calls.call_setup import TapeLoop
 from mapreduce.tasks.calls.caller import Caller
+from mapreduce.tasks.calls.exact_pickles import SCALARS
 from mapreduce.tasks.calls.numbering import Transform
+from mapreduce.tasks.calls.row_snapshots import RowSnapshot, is_flat
 from mapreduce.tasks.common.call_marks import AT, INSIDE, ROW
 from mapreduce.tasks.division.call_counters import CallCounters
-from mapreduce.tasks.division.own_time import STALL_S
-from mapreduce.tasks.division.pace import Pace
-from mapreduce.tasks.division.row_copies import RowCopies
 from mapreduce.tasks.division.tape_files import TapeWriter
 from mapreduce.tasks.division.tape_values import ResultPickler, small_copy
 from mapreduce.tasks.division.task_functions import RowFunction, StoredResults
@@ -430,3 +436,209 @@ class Taping:
             self._values_s += COUNTER_COST_S * len(counts)
         if self._listed and passes_on:
             self._pass_on_listed()
+
+
+# -- pace -----------------------------------------------------------------------------------------------
+#
+# Says how long a function takes for a row, from the times that a `Taping` reports.
+#
+# The pace is measured between *checks*, which lie `check_every_s` of the function's time apart. At each check
+# the `Taping` asks its `Judge` whether to go on.
+
+
+class _Check(NamedTuple):
+    number: int
+    function_s: float
+    unproven_s: float
+
+
+class Pace:
+    """The pace of one attempt's calls, from row `start` on.
+
+    Attributes:
+        function_s: The function has run this long in all, without its waits for a core.
+        failed_s: Beside that, failed calls and their pauses have taken this long.
+        calls_s: The calls that have returned have taken this long.
+        long_calls: So many calls have taken `LONG_CALL_S` or longer, failed ones included.
+        row_s: The function has lately taken this long for a row.
+        is_known: That figure leaves out the first calls, which may have loaded something, and is not
+            due to stalls that may have been waits.
+        check_at_s: The next check is due when `function_s` reaches this. 0 asks for one at the next row.
+        check_every_s: Checks lie this much of the function's time apart.
+        stalls: It takes the waits for a core out of the function's time.
+    """
+
+    __slots__ = (
+        "_checks", "_slow_row_s", "_start", "calls_s", "check_at_s", "check_every_s", "failed_s",
+        "function_s", "is_known", "long_calls", "row_s", "stalls",
+    )  # fmt: skip
+
+    def __init__(self, start: int, *, is_cached: bool) -> None:
+        self.function_s = self.failed_s = self.calls_s = self.row_s = self.check_at_s = 0.0
+        self.long_calls = 0
+        self.is_known = False
+        self.check_every_s = CHECK_EVERY_S
+        self.stalls = Stalls()
+        self._start = start  # The attempt's calls begin at this row.
+        # Slow rows take this long. It is 0 with a cache, since stored results would hide the calls.
+        self._slow_row_s = 0.0 if is_cached else SLOW_ROW_S
+        self._checks: list[_Check] = []  # They are the last two.
+
+    def is_slow(self, number: int) -> bool:
+        """Whether the calls before this row were slow. A single long one may only have waited for a core."""
+        rows = number - self._start
+        is_sure = self.long_calls > 1 or self.calls_s >= CHECK_EVERY_S
+        return rows > 0 and is_sure and self.calls_s >= rows * self._slow_row_s
+
+    def check(self, number: int) -> None:
+        """Before this row: measure, unless the last check was too recent, and set the next check."""
+        if not self._checks or self.function_s >= self._checks[-1].function_s + self.check_every_s:
+            self.measure(number)
+        self.check_at_s = self._checks[-1].function_s + self.check_every_s
+
+    def measure(self, number: int) -> None:
+        """Before this row: update `row_s` and `is_known`."""
+        later = [check for check in self._checks if self._start < check.number < number]
+        since = (later or self._checks or [_Check(number, 0.0, 0.0)])[0]
+        rows = number - since.number
+        if rows > 0:
+            self.row_s = (self.function_s - since.function_s) / rows
+            unproven_row_s = (self.stalls.unproven_s - since.unproven_s) / rows
+            is_proven = unproven_row_s <= self.row_s / 4 or self.row_s - unproven_row_s >= SLOW_ROW_S
+            self.is_known = bool(later) and is_proven
+        self._checks = [*self._checks[-1:], _Check(number, self.function_s, self.stalls.unproven_s)]
+
+
+# -- row copies -----------------------------------------------------------------------------------------
+#
+# Keeps the rows of the running call as they were read, since a call may change its row and then fail.
+#
+# A row that is costly or impossible to restore is not kept. If its call fails, another attempt reads it
+# again.
+
+_NOT_KEPT = object()
+_CONTEXT = vars(task)
+
+
+class RowCopies:
+    """The snapshots of one attempt.
+
+    Attributes:
+        kept: It has each row of the running call, what that held, and its `task.input_path`. Clear it when
+            the call is over.
+        allowance_s: Snapshots may take this long beyond their budget, which no call has earned at first.
+    """
+
+    def __init__(self) -> None:
+        self.kept: list[tuple[Any, Any, str | None]] = []
+        self._again: deque[tuple[Any, str | None]] = deque()  # A retry gets these rows, with their paths.
+        self.allowance_s = self._spent_s = 0.0  # `_spent_s` is what snapshots have cost so far.
+
+    def keep(self, row: Any, budget_s: float) -> None:
+        """Keep a row. All nested rows together may take so long."""
+        before: Any = None
+        if type(row) in SCALARS or (type(row) is tuple and SCALARS.issuperset(map(type, row))):
+            pass  # it cannot change
+        elif is_flat(row):
+            before = dict(row)
+        elif self._spent_s < self.allowance_s + budget_s:
+            began_s = thread_time()
+            before = RowSnapshot(row)
+            before = before if before.is_complete else _NOT_KEPT
+            self._spent_s += thread_time() - began_s
+        else:
+            before = _NOT_KEPT
+        self.kept.append((row, before, _CONTEXT.get("input_path")))
+
+    @property
+    def are_complete(self) -> bool:
+        """Whether all rows of the running call are kept."""
+        return all(before is not _NOT_KEPT for _, before, _ in self.kept)
+
+    def again(self) -> Iterator[Any]:
+        """Yield the failed call's rows, and then those that it has not taken of an earlier try's."""
+        for row, before, input_path in reversed(self.kept):  # of shared objects, the first row's copy wins
+            if type(before) is dict:
+                row.clear()
+                row.update(before)
+            self._again.appendleft((before.restored() if type(before) is RowSnapshot else row, input_path))
+        self.kept.clear()
+        while self._again:
+            row, input_path = self._again.popleft()
+            if input_path is not None:
+                task.input_path = input_path
+            yield row
+
+
+# -- own time -------------------------------------------------------------------------------------------
+#
+# Tells a function's own time from the time that a busy machine has taken from it.
+#
+# The clock is read whenever the function is entered or left. A *stall* is an interval between two readings
+# that takes a millisecond or more. On a busy machine a single one outweighs thousands of quick calls. So:
+#
+# 1. After a stall, the kernel says how long the thread has waited for a core, and that does not count. Linux
+#    includes the waits for a CPU quota, but not sleeping, nor waiting for a service or a process.
+# 2. What remains may still be a wait. macOS and gVisor have no such figure. Linux does not see a host that
+#    pauses its virtual machine, or a thread that holds the GIL while it waits for a core. Such waits are far
+#    apart. So stalls set the pace only if they come close together, or add up to more than the quick
+#    intervals between them could have suffered. A function with rare slow rows divides later for that, but it
+#    keeps its tape meanwhile.
+
+# Asking the kernel costs a hundredth of this.
+STALL_S = 0.001
+# Two stalls with no more quick intervals between them are the function's own.
+CLOSE_INTERVALS = 16
+# A quick interval of a microsecond waits this long on average, if fifty threads share its core.
+WAIT_PER_INTERVAL_S = 5e-5
+# Chance can add this much to that average: with the kernel's figure, and without.
+CHANCE_S = 0.5
+BLIND_CHANCE_S = 2.0
+
+
+class Stalls:
+    """The stalls of the calling thread, from now on.
+
+    Attributes:
+        quick: `Taping` counts the function's other intervals here, since a method would cost more.
+        unproven_s: So much of the function's time has gone by in stalls that may have been waits.
+    """
+
+    __slots__ = ("_chance_s", "_surplus_s", "_waited_s", "quick", "unproven_s")
+
+    def __init__(self) -> None:
+        self.quick = 0
+        # The thread had waited this long for a core when the kernel was last asked.
+        ran_s, self._waited_s = ran_and_waited_s()
+        # A surplus up to this may be chance.
+        self._chance_s = CHANCE_S if ran_s or self._waited_s else BLIND_CHANCE_S
+        self._surplus_s = 0.0  # The stalls have taken this much beyond the waits that are to be expected.
+        self.unproven_s = 0.0
+
+    def without_waits(self, now: float) -> float:
+        """Outside the function, turn the time into that of a clock which stops while the thread waits."""
+        self.outside()
+        return now - self._waited_s
+
+    def outside(self) -> None:
+        """Take a stall outside the function, so that its wait is not deducted from the next one inside."""
+        self._new_wait_s()
+
+    def inside(self, took_s: float) -> float:
+        """Take a stall of the function, and return how much of it counts."""
+        own_s = max(0.0, took_s - self._new_wait_s())
+        if own_s < STALL_S:
+            self.quick += 1
+            return own_s
+        self._surplus_s = max(0.0, self._surplus_s - self.quick * WAIT_PER_INTERVAL_S) + own_s
+        if self.quick > CLOSE_INTERVALS and self._surplus_s <= self._chance_s:
+            self.unproven_s += own_s
+        self.quick = 0
+        return own_s
+
+    def _new_wait_s(self) -> float:
+        before_s = self._waited_s
+        # The function may have used up the memory, or the descriptors. In the second case we read zeros.
+        with suppress(MemoryError):
+            self._waited_s = max(before_s, ran_and_waited_s()[1])
+        return self._waited_s - before_s

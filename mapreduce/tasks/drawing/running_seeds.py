@@ -15,8 +15,7 @@ from mapreduce.planned import PlannedJob
 from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.drawing.load_draws import LoadDraws
-    from mapreduce.tasks.drawing.task_seeds import StageSeeds
+    from mapreduce.tasks.drawing.task_seeds import LoadDraws, StageSeeds
 
 
 _of_step: dict[str, StageSeeds | None] = {}  # by the side of the step that this process has entered

@@ -20,7 +20,7 @@ from mapreduce.errors import InputError
 from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks, listings
+from mapreduce.tasks.noticing import frame_owners, hooks, listings
 
 _listening = ExitStack()
 
@@ -80,7 +80,7 @@ class MissedKeys:
 
     def _refuse(self, shown: str) -> None:
         """Raise `InputError`, unless the engine itself has sought the file."""
-        if hooks.asker()[0] not in (hooks.USER, hooks.LIBRARY):
+        if hooks.asker()[0] not in (frame_owners.USER, frame_owners.LIBRARY):
             return
         self.sought.add(shown)
         raise InputError(_refusal(shown)) from None

@@ -29,7 +29,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 from mapreduce.packing.user_code.whose_code import places_of
 from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.machine_variables import Exempt, is_exempt
-from mapreduce.tasks.noticing import hooks, listings, notices
+from mapreduce.tasks.noticing import frame_owners, hooks, listings, notices
 from mapreduce.tasks.noticing.declared_variables import declared_variables
 from mapreduce.tasks.noticing.this_machine import value_mark
 from mapreduce.tasks.noticing.working_paths import shared_name_of_open
@@ -175,18 +175,20 @@ class Observer:
 
     def _asker(self) -> _Asker:
         kind, called, frame = hooks.asker()
-        if kind != hooks.UNSURE:
+        if kind != frame_owners.UNSURE:
             return _Asker(Whose.USERS, kind, called, frame)
         if package := hooks.package_asker():
             return _Asker(Whose.PACKAGE, *package)
-        return _Asker(Whose.UNKNOWN, hooks.LIBRARY, "", None)
+        return _Asker(Whose.UNKNOWN, frame_owners.LIBRARY, "", None)
 
     def _counts(self, asker: _Asker) -> bool:
         is_heard = asker.whose is not Whose.UNKNOWN or self._hears_unknown
-        return is_heard and asker.kind in (hooks.USER, hooks.LIBRARY)
+        return is_heard and asker.kind in (frame_owners.USER, frame_owners.LIBRARY)
 
     def _is_program_itself(self, asker: _Asker) -> bool:
-        return asker.kind == hooks.USER and (asker.whose is Whose.USERS or self.is_strict_with_packages)
+        return asker.kind == frame_owners.USER and (
+            asker.whose is Whose.USERS or self.is_strict_with_packages
+        )
 
     def _on_variable(self, name: str, is_listed: bool) -> None:
         if name in self.withheld and not is_listed:
@@ -226,7 +228,7 @@ class Observer:
             self.own_defaults[name] = value_mark(os.environ.get(name))
         if name in self.withheld:  # the worker's imports may set it as the script has
             self._scope.keep(notices.DEFAULT, name, value_mark(os.environ.get(name)), replaces=True)
-        if name in self._missed_by_libraries and self._asker().kind == hooks.LIBRARY:
+        if name in self._missed_by_libraries and self._asker().kind == frame_owners.LIBRARY:
             self._missed_by_libraries.discard(name)
             self._defaults.add(name)
             mark = value_mark(os.environ.get(name))
@@ -238,7 +240,7 @@ class Observer:
             return
         if asker.called.startswith("urllib."):  # it seeks this machine's proxies
             return
-        if asker.kind == hooks.USER and asker.whose is Whose.USERS:
+        if asker.kind == frame_owners.USER and asker.whose is Whose.USERS:
             self._scope.keep(notices.ALL_VARIABLES, "the job's code")
         elif asker.called.startswith("pydantic_settings"):
             self._note_settings(asker.whose)
@@ -305,7 +307,9 @@ class Observer:
         if not path:
             return
         asker = self._asker()
-        if asker.kind == hooks.USER or (asker.kind == hooks.LIBRARY and asker.called.startswith(_LOCKERS)):
+        if asker.kind == frame_owners.USER or (
+            asker.kind == frame_owners.LIBRARY and asker.called.startswith(_LOCKERS)
+        ):
             finding = f"{path!r} is shared, so a lock on it stops nobody on another machine"
             report(Difference(finding, "use a multiprocessing.Lock, or lock a file that is not shared"))
 
@@ -320,21 +324,21 @@ class Observer:
         if not path or not self._scope.may_differ(path, access):
             return
         whose, kind, called, frame = self._asker()
-        if kind == hooks.ENGINE or (kind == hooks.DESCRIBING and access is not Access.WRITE):
+        if kind == frame_owners.ENGINE or (kind == frame_owners.DESCRIBING and access is not Access.WRITE):
             return
         if called == "pkgutil" and (frame is None or not _imports_by_name(frame)):
             return  # it only asks which modules there are
         if called == "shutil" and os.path.dirname(path) in os.get_exec_path() and access is not Access.WRITE:
             self._note_sought_program(os.path.basename(path))
             return
-        by_library = kind == hooks.LIBRARY
+        by_library = kind == frame_owners.LIBRARY
         use = PathUse(
             path,
             access,
             whose,
             by_library,
             is_given=by_library and frame is not None and hooks.is_given_by(frame, path),
-            is_of_machine=kind == hooks.DESCRIBING or called == "pkgutil",
+            is_of_machine=kind == frame_owners.DESCRIBING or called == "pkgutil",
             selection=listings.selection_of_listing() if access is Access.LIST else listings.ALL,
         )
         self._scope.use(use)

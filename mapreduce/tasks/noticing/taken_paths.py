@@ -20,7 +20,7 @@ from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.sharing.worker_files import leads_into_share
 from mapreduce.system.sharing.working_folder import WorkingFolder
-from mapreduce.tasks.noticing import hooks
+from mapreduce.tasks.noticing import frame_owners, hooks
 from mapreduce.tasks.noticing.started_programs import Start, handlers_for
 
 _OF_ONE_PATH = ("io.open", "os.open", "os.access", "os.stat", "os.listdir", "os.scandir")
@@ -67,7 +67,7 @@ class _Guard:
         if place is None or any(is_below(path, own) or is_below(own, path) for own in self._own):
             return
         asker, _, users_frame = hooks.asker()
-        if users_frame is None or asker == hooks.DESCRIBING:
+        if users_frame is None or asker == frame_owners.DESCRIBING:
             return
         shared = self._folder.shared
         is_taken = leads_into_share(place) if place == shared.project else os.path.lexists(place)

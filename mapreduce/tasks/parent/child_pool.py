@@ -318,7 +318,7 @@ class ChildPool:
                 ready[key.fd] = key.data
         touched = {id(child): child for child in ready.values()}
         for child in touched.values():
-            # In this order, output is counted as the right task's: see `mapreduce.tasks.child.output_drain`.
+            # In this order, output is counted as the right task's: see `mapreduce.tasks.child.main`.
             if child.closed_at is None and child.throttled_at is None:
                 yield from self._read_reports(child)
             if child.output.fd in ready:

@@ -4,7 +4,7 @@ Theory
 ------
 A model stays in its process between tasks, and so in the memory of its GPU. So resources belong to a child,
 not to a task. Such a child serves one step of one job, and the sum over all of them never exceeds what the
-machine has, but for the cores of extra slots (`mapreduce.engines.ring.worker.extra_slots`):
+machine has, but for the cores of extra slots (`mapreduce.engines.ring.worker.slots`):
 
 =================================================  ======================================================
 a task with needs finds                            it gets

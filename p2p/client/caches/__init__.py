@@ -10,7 +10,7 @@ Each submission has all peers publish, and gives its job the tables of the versi
 files (`ring_caches`). A peer keeps its copies of them for later jobs (`p2p.files.blobs.table_copies`).
 So a task sees all that was computed before its job, and what its own peer has logged since. One that
 leaves an outage also waits for what the other peers have logged.
-For that reason an action first waits for a running job with the same cache and inputs (`same_work`).
+For that reason an action first waits for a running job with the same cache and inputs (`ring_caches`).
 
 Why it is safe
 --------------

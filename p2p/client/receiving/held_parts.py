@@ -3,7 +3,7 @@
 Theory
 ------
 A part is on as many peers as its file needs. So the publisher sends a holder only the header of each block,
-and the holders link it (`p2p.files.part_blocks`). The output's entry is the first name of these files.
+and the holders link it (`p2p.files.block_puts`). The output's entry is the first name of these files.
 
 ===========================================  ===============================================================
 a part                                       its digests come from

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import time
+from collections.abc import Iterable
 from contextlib import ExitStack
 from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, BinaryIO, NamedTuple
@@ -15,9 +16,50 @@ from mapreduce.errors import InputError
 from mapreduce.records.inputs.identities import local_file
 from mapreduce.records.inputs.remarks import Remarks
 from mapreduce.records.values.columns import unpack_column
+from mapreduce.system.changes.file_versions import FileVersion
+from mapreduce.system.changes.locks import program_waits
 from p2p.client.jobs import close_task_folder
 from p2p.client.resubmitting.remainder import Arrived
-from p2p.client.resubmitting.watched_files import WatchedFiles
+
+# -- watched files --------------------------------------------------------------------------------------
+#
+# Notices that a job's files on this machine have changed since its first submission.
+
+
+class WatchedFiles:
+    """Files and directories, as they were when they were first added."""
+
+    def __init__(self) -> None:
+        self._versions: dict[str, dict[str, FileVersion]] = {}  # of the files that each path stands for
+
+    def __len__(self) -> int:
+        """Return the number of paths."""
+        return len(self._versions)
+
+    @program_waits()
+    def add(self, paths: Iterable[str]) -> None:
+        """Watch these too."""
+        for path in paths:
+            if path not in self._versions:
+                self._versions[path] = {file: FileVersion(file) for file in _files_of(path)}
+
+    def changed(self) -> list[str]:
+        """Return those that were written, replaced or removed."""
+        return [
+            path
+            for path, versions in self._versions.items()
+            if versions.keys() != _files_of(path) or any(one.has_changed() for one in versions.values())
+        ]
+
+
+def _files_of(path: str) -> set[str]:
+    if not os.path.isdir(path):
+        return {path}
+    tree = os.walk(path, followlinks=True)
+    return {os.path.join(folder, name) for folder, _, names in tree for name in names}
+
+
+# -- draft ----------------------------------------------------------------------------------------------
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence

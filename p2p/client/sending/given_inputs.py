@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 from msgspec.structs import replace
 
 from mapreduce.errors import InputError
+from mapreduce.interfaces.sessions.job_ownership import Retention, is_owned, result_retention
 from mapreduce.packing.specs.options import SubmitOptions, output_style
 from mapreduce.packing.specs.size_limits import check_whole
 from mapreduce.packing.specs.spec import MAX_SIDE_FILES, JobCode, JobPlan, JobSpec, RingOutput, SideInput
@@ -47,10 +48,10 @@ from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.sharing.lazy_share import current_share
 from p2p.client.resubmitting.draft import Draft, PackedParams
+from p2p.client.resubmitting.rules import why_only_once
 from p2p.client.sending.in_place import InPlace
 from p2p.client.sending.submit_client import InputsNotThere, SubmitClient
 from p2p.client.sending.unfit_peers import Unfit, submitted_to_fit_peers
-from p2p.client.sending.yielding import with_retention
 from p2p.messages import jobs as q
 from p2p.messages.specs import MAX_SPEC_BYTES, pack_spec
 
@@ -61,7 +62,6 @@ if TYPE_CHECKING:
     from p2p.client.sending.packed_items import PackedItems
     from p2p.client.sending.peer_inputs import PeerSources
     from p2p.client.sending.reuse import SwarmReuse
-
 
 # Digests, an upload, and two more for peers that answered late or joined meanwhile.
 MAX_INPUT_ROUNDS = 4
@@ -396,3 +396,34 @@ def new_directory(stack: contextlib.ExitStack, options: Mapping[str, Any]) -> st
     from mapreduce.system.work_directory import WorkDirectory
 
     return stack.enter_context(WorkDirectory(options.get("temp_dir")))
+
+
+# -- yielding -------------------------------------------------------------------------------------------
+#
+# Decides at a job's submission whether its result waits for a reader, and may go once it is fetched.
+#
+# The plan records the answer, since `ringreduce result` may fetch it on another machine.
+
+
+def with_retention(
+    plan: JobPlan, job: PlannedJob, options: SubmitOptions, *, is_inner: bool = False
+) -> JobPlan:
+    """Return the plan with the fields that say how long its result stays."""
+    awaits_reader = options["ttl_s"] is None and not plan.is_carrier
+    return replace(
+        plan,
+        may_yield=may_yield(job, options),
+        awaits_reader=awaits_reader,
+        lists_failure=awaits_reader,
+        is_inner=is_inner or is_owned(),
+    )
+
+
+def may_yield(job: PlannedJob, options: SubmitOptions) -> bool:
+    """Return False if the user has asked for the result to stay, or if the job must not run twice."""
+    # Peers keep a result until its ring output is written, and write that only once (`p2p.files.outputs`).
+    if options["ttl_s"] is not None or why_only_once(job, {**options, "output": None}):
+        return False
+    if is_owned():
+        return result_retention() is not Retention.KEPT
+    return os.environ.get("RINGREDUCE_KEEP_RESULTS", "") in ("", "0")

@@ -1,4 +1,4 @@
-"""Says which peers have the bytes of a new file's blocks already (`p2p.files.part_blocks`).
+"""Says which peers have the bytes of a new file's blocks already (`p2p.files.block_puts`).
 
 Pure: no clock, socket, file or process.
 """

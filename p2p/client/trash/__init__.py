@@ -13,8 +13,7 @@ module       does
 `journal`    reads and writes runs, bins and items
 `stores`     chooses the folder for an item's content, on any disk, away from the user's walks
 `runs`       decides which versions are originals, and follows those that are moved
-`bounds`     chooses the bins that must go
-`pool_trash` is a pool's way to all of this
+`pool_trash` is a pool's way to all of this, and chooses the bins that must go
 `restoring`  brings originals back
 `takeover`   moves in the trash that release 0.6 has left in a project
 ===========  ==================================================================================

@@ -8,14 +8,12 @@ import shutil
 import stat
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.sharing.paths import is_below
-from p2p.client.trash import bounds
-from p2p.client.trash.bounds import BinUse
 from p2p.client.trash.journal import Bin, Item, ItemKind, Run, all_runs, remove_orphans
 from p2p.client.trash.runs import OpenRun, run_in
 from p2p.client.trash.stores import Stores
@@ -82,7 +80,7 @@ class Trash:
             meant_for: If the file is under a temporary name, this is its path.
         """
         # A restore must not remove the run from which it reads, which may be beyond the bounds.
-        if self._unchecked_bytes > bounds.MAX_BYTES // 8 and not self._open.is_restore:
+        if self._unchecked_bytes > MAX_BYTES // 8 and not self._open.is_restore:
             self.prune()
         found = replace(item_of(location, state), path=meant_for or os.fspath(location))
         with self._open.lock:
@@ -164,7 +162,7 @@ class Trash:
                 return
             loads = list(self._loads(lambda one: _bytes_on(device, one)))
             self._freeable_bytes[device] = sum(load.size_bytes for load in loads)
-            self._remove(bounds.for_room(loads, self.run, time.time(), missing_bytes), "the disk is full")
+            self._remove(for_room(loads, self.run, time.time(), missing_bytes), "the disk is full")
 
     def prune(self) -> None:
         """Restore the bounds of age and size, if this pool has added anything."""
@@ -178,9 +176,9 @@ class Trash:
             return sum(map(_cost_bytes, one.items())) if counts else 0
 
         with self._open.lock:
-            self._remove(bounds.surplus(self._loads(size_of), run, time.time()), "the trash is full")
+            self._remove(surplus(self._loads(size_of), run, time.time()), "the trash is full")
         for store in (run.home, *self._stores.on_other_disks):
-            remove_orphans(store, time.time() - bounds.MAX_AGE_S)
+            remove_orphans(store, time.time() - MAX_AGE_S)
 
     def release(self) -> None:
         """Let other processes remove the run's bins."""
@@ -275,3 +273,83 @@ def _exits_like_a_script() -> bool:
     multiprocessing = sys.modules.get("multiprocessing")
     is_child = multiprocessing is not None and multiprocessing.parent_process() is not None
     return not (is_child or hasattr(sys, "ps1"))
+
+
+# -- bounds ---------------------------------------------------------------------------------------------
+#
+# Chooses the bins that the trash must give up.
+#
+# Bins have an order of worth: originals before later versions, and then the newest first.
+#
+# =======================================  ==================================================================
+# when                                     what goes
+# =======================================  ==================================================================
+# a pool has added to the trash            bins older than `MAX_AGE_S`; and those of its project that do not
+#                                          fit into `MAX_BYTES`, which the worthiest fill first
+# an arriving file does not fit its disk   the least worthy bins on that disk, if that makes it fit
+# =======================================  ==================================================================
+#
+# The originals of the current run are exempt from the first row, and do not count there. A run that another
+# process is using is exempt from both, since a rollback may need its files.
+
+MAX_AGE_S = 7 * 24 * 3600
+MAX_BYTES = 5 << 30
+
+
+@dataclass(frozen=True, slots=True)
+class BinUse:
+    """A bin, the time of its last item, and the bytes that its removal would free."""
+
+    bin: Bin
+    changed_at: float
+    size_bytes: int
+
+    @property
+    def is_original(self) -> bool:
+        """Whether the bin holds a run's originals."""
+        return self.bin == self.bin.run.originals
+
+    def is_expired(self, now: float) -> bool:
+        """Return whether it is older than the trash promises to keep anything."""
+        return now - self.changed_at > MAX_AGE_S
+
+
+def surplus(loads: Iterable[BinUse], current: Run, now: float) -> list[BinUse]:
+    """Return the bins beyond the bounds of age and size."""
+    removed = []
+    free_bytes = MAX_BYTES
+    for load in _by_worth(loads, current, now):
+        if load.bin == current.originals:
+            continue
+        if load.is_expired(now):
+            removed.append(load)
+        elif load.bin.run.project != current.project:
+            continue
+        elif load.size_bytes > free_bytes:
+            removed.append(load)
+        else:
+            free_bytes -= load.size_bytes
+    return removed
+
+
+def for_room(loads: Iterable[BinUse], current: Run | None, now: float, missing_bytes: int) -> list[BinUse]:
+    """Return the bins that must go to free so many bytes; none if all of them would not suffice."""
+    loads = _by_worth(loads, current, now)
+    surplus_bytes = sum(load.size_bytes for load in loads) - missing_bytes
+    if surplus_bytes < 0:
+        return []
+    removed = []
+    for load in loads:
+        if load.size_bytes > surplus_bytes:
+            removed.append(load)
+        else:
+            surplus_bytes -= load.size_bytes
+    return removed
+
+
+def _by_worth(loads: Iterable[BinUse], current: Run | None, now: float) -> list[BinUse]:
+    def worth(load: BinUse) -> tuple[bool, bool, bool, float]:
+        is_current = load.bin.run == current
+        return is_current or not load.is_expired(now), load.is_original, is_current, load.changed_at
+
+    return sorted(loads, key=worth, reverse=True)

@@ -29,35 +29,41 @@ it gets the keys, and again before its peer starts, so `down` finds both even if
 from __future__ import annotations
 
 import contextlib
+import copy
+import os
+import re
 import tempfile
 import time
 from collections.abc import Callable, Collection, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from mapreduce.system.plain_text import some_of
+from mapreduce.errors import UsageError
+from mapreduce.system.plain_text import plain, size_text, some_of
+from mapreduce.system.sharing.outside import is_system_folder
+from mapreduce.system.sharing.paths import configured_paths
+from mapreduce.system.sharing.readonly_paths import configured_readonly, with_readonly
+from membership.features import RELEASE
 from membership.view import Status
 from p2p.client.connection import Client
 from p2p.errors import PeerError
-from p2p.extensions.hosts.disk_space import report_space
-from p2p.extensions.hosts.downgrades import check_downgrade
 from p2p.extensions.hosts.fleet import MAX_HOSTS, Fleet, Host
 from p2p.extensions.hosts.leaving import confirm_end_of_work, declare_lost, hand_over, wake
 from p2p.extensions.hosts.login import HostFailed, is_local
 from p2p.extensions.hosts.network import choose_addresses, hold_ports, probe_links, probe_ports
 from p2p.extensions.hosts.packages import Packages
-from p2p.extensions.hosts.path_advice import report_paths
 from p2p.extensions.hosts.pythons import Pythons
 from p2p.extensions.hosts.retiring import DataWouldBeLost
 from p2p.extensions.hosts.ssh_access import SshAccess
 from p2p.extensions.hosts.taking_up import TakenUp, digest_of, follow_hosts, leave_copies, meet_hosts
-from p2p.extensions.hosts.trial_ring import leave_out_trial_ring, mark_trial_ring
-from p2p.extensions.hosts.undoing import Undoing
 from p2p.extensions.hosts.upgrading import check_jobs, hold_back, is_change_due, outdated_hosts
+from p2p.storage.disk import LOW_FREE_BYTES
 from p2p.transport import keys as key_files
 from p2p.transport import saved_ring, tunnel
+from p2p.transport.addresses import parse_address
 from p2p.transport.keys import KEY_FILE, KeySet
 from p2p.transport.saved_ring import SavedHost
 
@@ -511,3 +517,192 @@ class LockedRing(contextlib.AbstractContextManager["LockedRing"]):
         running = [host for host in self._fleet.working if host.is_running]
         with ThreadPoolExecutor(MAX_HOSTS) as pool:
             return dict(zip(running, pool.map(view, running), strict=True))
+
+
+# -- disk space -----------------------------------------------------------------------------------------
+#
+# What `up` says about a host's disk.
+
+
+def report_space(
+    host: SavedHost, free_bytes: int, tell: Callable[[str], None], warn: Callable[[str], None]
+) -> None:
+    """Show a host's free space; as a warning if its peer counts as full."""
+    line = f"{host.name}: {size_text(free_bytes)} free in {host.directory}"
+    if free_bytes < LOW_FREE_BYTES:
+        warn(f"warning: {line}; other hosts take its tasks and copies until you free some space")
+    else:
+        tell(line)
+
+
+# -- downgrades -----------------------------------------------------------------------------------------
+#
+# Keeps an `up` from an old environment from replacing a later release by accident.
+
+
+def check_downgrade(fleet: Fleet, *, is_wanted: bool) -> None:
+    """Name the hosts whose peers run a later release, or last ran one. Call it before any host is changed.
+
+    Raises:
+        UsageError: there are some, and the user has not asked for a downgrade.
+    """
+    releases = {host.saved.name: host.facts.get("release", "") for host in fleet.working}
+    later = [f"{name} ({found})" for name, found in releases.items() if _numbers(found) > _numbers(RELEASE)]
+    if not later:
+        return
+    change = f"{some_of(later)} to ringreduce {RELEASE}, which may not read all data there"
+    if not is_wanted:
+        raise UsageError(
+            f"this would downgrade {change}: upgrade ringreduce on this computer, or follow 'Going back' in"
+            " the later release's docs/rings/upgrade.md and add --downgrade"
+        )
+    fleet.warn(f"warning: downgrading {change}")
+
+
+def _numbers(release: str) -> list[int]:
+    return [int(digits) for digits in re.findall(r"[0-9]{1,9}", release)[:3]]
+
+
+# -- path advice ----------------------------------------------------------------------------------------
+#
+# What `up` says about a host on which calls cannot use this machine's absolute paths.
+
+
+def report_paths(host: Host, warn: Callable[[str], None]) -> None:
+    """Name the command that would let a host show the project and what its settings share. Run nothing."""
+    if is_local(host.saved):
+        return
+    blocked, remedy = host.call("blocked_paths", digest=host.digest, inodes=_likely_places())
+    if blocked:
+        advice = (
+            f"; to allow it, run there: {remedy}"
+            if remedy
+            else " (docs/reference/share-rules.md#absolute-paths)"
+        )
+        finding = f"it forbids mounts, so calls there cannot take paths in {some_of(blocked)} as text"
+        warn(plain(f"warning: {host.saved.name}: {finding}, only as a Path or a relative path{advice}"))
+
+
+def _likely_places() -> dict[str, int]:
+    """Return each with its inode, by which a host knows a folder that both machines mount."""
+    places = []
+    with suppress(OSError, UsageError):  # the command that shares them reports that
+        home = os.path.realpath(os.path.expanduser("~"))
+        is_project = os.getcwd() != home and not is_system_folder(os.getcwd())
+        places = [os.getcwd() if is_project else os.path.join(home, "PROJECT")]
+        shared = with_readonly(configured_paths(), configured_readonly())
+        places += [shared.location(place) for place in shared.places if place != shared.project_name]
+    return {place: os.stat(place).st_ino if os.path.exists(place) else 0 for place in places}
+
+
+# -- trial ring -----------------------------------------------------------------------------------------
+#
+# Keeps an earlier `up localhost` from holding up the real hosts, which often cannot reach a laptop.
+#
+# Its peer joins them if it can. Otherwise it is stopped: it would go on as a second ring with the same keys.
+
+
+def mark_trial_ring(fleet: Fleet, named: Collection[str]) -> None:
+    """Let the command leave out a peer on loopback, if it names other hosts."""
+    for host in fleet.working:
+        saved = host.saved
+        was_alone = bool(saved.address) and parse_address(saved.address).is_loopback
+        host.is_expendable = is_local(saved) and was_alone and bool(named) and saved.name not in named
+
+
+def leave_out_trial_ring(fleet: Fleet) -> list[SavedHost]:
+    """Stop that peer if it has failed a step that others have passed, and return its host."""
+    left_out: list[SavedHost] = []
+
+    def stop(host: Host) -> None:
+        fleet.open(host, is_any_version=True)
+        host.call("never_at_boot")
+        host.call("stop")
+        host.is_running = host.saved.is_up = False
+        left_out.append(host.saved)
+        fleet.warn(
+            f"warning: localhost cannot join the others, so its peer is stopped ({host.failure});"
+            f" its data stays in {host.saved.directory}"
+        )
+
+    for host in [one for one in fleet.hosts if one.is_expendable]:
+        host.is_expendable = False
+        if host.failure and fleet.working:
+            fleet.each(stop, [host])
+        if host.failure and host.saved not in left_out:
+            reason, host.failure = host.failure, ""
+            fleet.fail(host, reason)
+    return left_out
+
+
+# -- undoing --------------------------------------------------------------------------------------------
+#
+# Returns the hosts on which an `up` has failed to the state that they had before it.
+
+
+class Undoing:
+    """Undoes a failed `up`. Make it before the command changes any setting.
+
+    Attributes:
+        before: It maps each saved host's name to its settings before the command.
+    """
+
+    def __init__(self, fleet: Fleet, access: SshAccess) -> None:
+        self._fleet = fleet
+        self._access = access
+        self.before = {host.name: host for host in copy.deepcopy(fleet.saved.hosts)}
+
+    def roll_back(self, host: Host) -> None:
+        """Start a peer with the software and arguments that it had."""
+        before = self.before.get(host.saved.name)
+        started = host.facts["started"]
+        if before is None or not started:
+            return
+        try:
+            self._fleet.open(host)
+            host.saved.address = before.address
+            host.call("start", **started, join=self._fleet.saved.seeds_for(before.address))
+        except HostFailed as error:
+            self._fleet.warn(f"error: {before.name}: it does not start as before either: {error}")
+        else:
+            self._fleet.warn(f"{before.name}: started as before, at {before.address}")
+
+    def undo_failures(self) -> None:
+        """Take back what the command has noted or placed for the hosts that have failed."""
+        for host in self._fleet.hosts:
+            if host.failure:
+                host.saved.at_boot = host.saved.name in self.before and self.before[host.saved.name].at_boot
+            if host.failure and not host.has_started:
+                self._restore_settings(host.saved)
+                if host.is_placed and not host.facts.get("has_data"):
+                    self._forget_directory(host)
+
+    def _restore_settings(self, saved: SavedHost) -> None:
+        """A mistyped option must not be remembered: it would make every later command fail."""
+        if (before := self.before.get(saved.name)) is not None:
+            saved.jump = before.jump
+            saved.python = before.python
+            saved.fixed_ip = before.fixed_ip
+            saved.port = before.port
+            saved.options = before.options
+            saved.nice = before.nice
+            saved.sshd = before.sshd or saved.sshd
+            if before.address:
+                saved.address = before.address
+                saved.target = before.target
+
+    def _forget_directory(self, host: Host) -> None:
+        """Undo a --remote-dir with which a new host has failed: it may be full, or mistyped."""
+        saved = host.saved
+        try:
+            if saved.directory and saved in self._fleet.saved.hosts:
+                self._fleet.open(host, is_any_version=True)
+                host.call("stop")
+                self._access.revoke(host)
+                host.call("delete")
+        except HostFailed:
+            if saved.is_up or saved.sshd:  # `down` must find the peer or the key's line
+                return
+        saved.directory = ""
+        saved.address = ""
+        saved.is_up = False

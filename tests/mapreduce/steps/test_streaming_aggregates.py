@@ -18,7 +18,7 @@ from mapreduce.records import compiled
 from mapreduce.records.columns.key_index import KeyIndex
 from mapreduce.records.columns.ordering import sort
 from mapreduce.records.columns.schemas import concatenated
-from mapreduce.steps import accumulators, aggregates, column_sums
+from mapreduce.steps import aggregates, column_sums
 from mapreduce.steps.aggregates import AggregateColumns
 from mapreduce.steps.operations import Aggregate
 from tests.mapreduce.records.columns.tables import rows
@@ -44,7 +44,7 @@ def test_every_function_is_exact_however_often_memory_is_full(
     size_bytes: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(column_sums, "_REST_TERMS", 4)
-    monkeypatch.setattr(accumulators, "CANDIDATE_BYTES", 64)
+    monkeypatch.setattr(aggregates, "CANDIDATE_BYTES", 64)
     random = Random(1)
     columns: dict[str, list[Any]] = {
         "k": [random.randrange(9) for _ in range(300)],

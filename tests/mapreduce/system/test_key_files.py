@@ -34,7 +34,7 @@ from mapreduce.tasks.noticing.this_machine import ThisMachine
 from mapreduce.tasks.noticing.worker_scope import WorkerScope
 from mapreduce.tasks.temporary import script_start
 from p2p.extensions.each_and_launch.cli.each import _without_keys
-from p2p.extensions.each_and_launch.client.matching import matches_of
+from p2p.extensions.each_and_launch.cli.launch import matches_of
 from p2p.extensions.shares.client.manifest import Manifest
 from p2p.extensions.shares.client.readonly.source import Source
 from tests.p2p.extensions.shares.client.test_manifest import publish

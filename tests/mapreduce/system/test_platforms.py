@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from mapreduce import Job
-from mapreduce.reports.traces.stack_parts import _kind_of
+from mapreduce.reports.traces.sampler import _kind_of
 from mapreduce.system import machine
 from mapreduce.system.warning_lines import forget_warnings
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from membership.consensus.changes import Changes
 from membership.consensus.config import LOCAL_REGISTER
+from membership.consensus.proposer import Changes
 from membership.consensus.register import Record, derive
 from tests.membership.bench import append, members
 

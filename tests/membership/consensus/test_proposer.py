@@ -12,7 +12,6 @@ import pytest
 from msgspec import structs
 
 from membership.bounds import NodeId
-from membership.consensus.changes import Changes
 from membership.consensus.config import LOCAL_REGISTER
 from membership.consensus.effects import (
     Abandoned,
@@ -26,6 +25,7 @@ from membership.consensus.effects import (
 )
 from membership.consensus.messages import Accept, Accepted, Prepare, Promise
 from membership.consensus.phases import Phase
+from membership.consensus.proposer import Changes
 from membership.consensus.register import Change, Group, GroupPlace, Record
 from membership.errors import TooManyProposals
 from tests.membership.bench import KEY, Bench, Letter, acceptor, append, lead, look, members, to

@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from membership.bounds import NodeId
-from membership.swim.death_timers import Suspicion, Suspicions, suspicion_timeout_s
+from membership.swim.beliefs import Suspicion, Suspicions, suspicion_timeout_s
 
 X, Y = NodeId("x"), NodeId("y")
 

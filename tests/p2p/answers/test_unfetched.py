@@ -24,13 +24,12 @@ from mapreduce.packing.specs.spec import (
 )
 from mapreduce.plan import LAUNCH_STEP
 from p2p.answers.releases import JobReleases
-from p2p.answers.unfetched import UnfetchedResults
+from p2p.answers.unfetched import UnfetchedResults, strip_spec
 from p2p.client.sending.launched import mark_of
 from p2p.core.table import JobTable
 from p2p.files.history import marks_of
 from p2p.files.outputs import promise_of
 from p2p.jobs.results.lifetimes import REMOVAL_S, JobLifetimes
-from p2p.jobs.results.old_specs import strip_spec
 from p2p.jobs.results.result_outputs import ResultOutputs
 from p2p.jobs.results.waiting import FOR_GOOD_S, stays_until_fetched
 from p2p.messages.entries import Entry, OutputParts

@@ -3,7 +3,7 @@
 import pytest
 from ringreduce import Job
 
-from p2p.chaos.recovery import Observer
+from p2p.chaos.storm import Observer
 from tests.p2p.traces.test_swarm_traces import until
 
 

@@ -10,8 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from p2p.client.storing.block_sending import SILENCE_S
-from p2p.client.storing.lane_count import PERIOD_S, LaneCount
-from p2p.client.storing.lanes import MOST_WAITING, Block
+from p2p.client.storing.lanes import MOST_WAITING, PERIOD_S, Block, LaneCount
 from tests.p2p.client.test_slow_clients import Holder, Linked
 from tests.p2p.slow_link import MBIT, SlowLink
 

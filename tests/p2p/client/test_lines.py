@@ -22,7 +22,7 @@ from p2p.client.swarm import Swarm
 from p2p.dashboard.observer import ObservingClient
 from p2p.errors import NoPeerReached, RequestRefused
 from p2p.extensions.calls.client.connection import CallConnection
-from p2p.extensions.shares.client.connection import FolderConnection
+from p2p.extensions.shares.client.exchange import FolderConnection
 from p2p.messages.client_protocol import client_wire_format
 from p2p.messages.jobs import JobIs
 from p2p.messages.own_files import ListOwnFiles, OwnFilesAre

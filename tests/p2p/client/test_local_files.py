@@ -11,8 +11,7 @@ import pytest
 
 from mapreduce.errors import InputError, UsageError
 from p2p.cli.file_progress import FileProgress
-from p2p.client.storing.fetched_files import whole_file
-from p2p.client.storing.local_files import directory_for, named_sources, path_in
+from p2p.client.storing.local_files import directory_for, named_sources, path_in, whole_file
 
 
 @pytest.fixture

@@ -21,7 +21,7 @@ from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.result_store import CacheFull, Folders, Store
 from membership.view import Status
 from p2p.blocks import RingPath
-from p2p.client.caches import publisher, ring_caches, same_work, tables
+from p2p.client.caches import publisher, ring_caches, tables
 from p2p.client.file_lookups import FileUnknown
 from p2p.client.file_reading import FileLost
 from p2p.client.files import FileExists
@@ -399,13 +399,13 @@ def test_a_restarted_script_waits_for_the_job_that_it_has_left(
         return SimpleNamespace(jobs=[unrelated, left])
 
     ring.client.jobs = jobs
-    monkeypatch.setattr(same_work, "LOOK_EVERY_S", 0)
-    monkeypatch.setattr(same_work, "_own_sessions", set())
+    monkeypatch.setattr(ring_caches, "LOOK_EVERY_S", 0)
+    monkeypatch.setattr(ring_caches, "_own_sessions", set())
     awaited: list[str] = []
     with ring.caches.after_same_work("same", KILLED, awaited.append):
         pass
     if not is_same_process:
-        same_work._own_sessions.clear()
+        ring_caches._own_sessions.clear()
     with ring.caches.after_same_work(work, RESTARTED, awaited.append):
         assert (awaited, not states) == (["ab"] * waits, waits)
-    assert ring.client.read(same_work.FOLDER + work) == RESTARTED.encode()
+    assert ring.client.read(ring_caches.FOLDER + work) == RESTARTED.encode()

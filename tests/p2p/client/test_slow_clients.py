@@ -17,7 +17,7 @@ from p2p.client.paced import PacedClient
 from p2p.client.storing.block_sending import MOST_RESENT_BYTES, SILENCE_S, BlockSender, _is_worth_moving
 from p2p.client.storing.lanes import Block, Lanes
 from p2p.errors import NoPeerReached
-from p2p.jobs.submitting.uploads import Uploads
+from p2p.jobs.submitting.submissions import Uploads
 from p2p.messages import files as f
 from p2p.messages import jobs as q
 from p2p.transfers.chunk_codec import compress, decompress

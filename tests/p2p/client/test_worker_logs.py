@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 from mapreduce.packing.user_code.inherited.log_records import as_text, encode, fields_of
 from mapreduce.tasks.parent.child_output import Logged, Printed
-from p2p.client.receiving.worker_logs import WorkerLogs
+from p2p.client.receiving.follower import WorkerLogs
 from p2p.messages.jobs import AskLogs
 from p2p.tasks import job_logs
 

@@ -6,8 +6,7 @@ import pytest
 
 from membership.bounds import NodeId
 from membership.view import Member, Status, View
-from p2p.files.absences import REJOIN_S, REPAIR_AFTER_META, Absences
-from p2p.files.returning import Returning
+from p2p.files.absences import REJOIN_S, REPAIR_AFTER_META, Absences, Returning
 
 WAIT_S = 100
 

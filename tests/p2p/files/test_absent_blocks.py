@@ -12,9 +12,9 @@ from mapreduce.packing.specs.spec import InputSplit
 from membership.bounds import NodeId
 from membership.view import View
 from p2p.blocks import RingPath
+from p2p.files.absences import Returning
 from p2p.files.absent_blocks import absent_for
 from p2p.files.holdings import Holdings
-from p2p.files.returning import Returning
 from p2p.messages.file_upkeep import FileInUse
 from p2p.packs import new_pack, packed_id
 from tests.p2p.files.test_ring_inputs import FILE

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from p2p.files import claim_file
-from p2p.files.claim_file import ClaimFile
+from p2p.files import name_writing
+from p2p.files.name_writing import ClaimFile
 
 
 def test_a_claim_is_there_after_a_crash_and_a_torn_one_is_not(tmp_path: Path) -> None:
@@ -24,7 +24,7 @@ def test_a_claim_is_there_after_a_crash_and_a_torn_one_is_not(tmp_path: Path) ->
 def test_many_claims_that_are_held_are_not_written_anew_with_each_further_one(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(claim_file, "LARGE_BYTES", 100)
+    monkeypatch.setattr(name_writing, "LARGE_BYTES", 100)
     monkeypatch.setattr("os.fsync", lambda _: None)
     held, rewritten = [], 0
     claims = ClaimFile(str(tmp_path / "claims"))

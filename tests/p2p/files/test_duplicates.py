@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from p2p.blocks import attempt_of
-from p2p.files.duplicates import Duplicates
+from p2p.files.block_replicator import Duplicates
 from p2p.storage.segments import FILE_STAGE
 from p2p.storage.store import Store
 

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2p.files import claim_file
+from p2p.files import name_writing
 from p2p.files.catalogue import CLAIM_S, Catalogue
 from p2p.files.history import CONFLICTS
 from p2p.files.name_files import NameFiles
@@ -71,9 +71,9 @@ def test_a_file_that_loses_a_conflict_keeps_its_name_until_its_new_one_is_on_dis
     assert [entry.file for entry in NameFiles(str(tmp_path)).load()] == [CUT_OFF]
 
 
-@pytest.mark.parametrize("large_bytes", [0, claim_file.LARGE_BYTES])
+@pytest.mark.parametrize("large_bytes", [0, name_writing.LARGE_BYTES])
 def test_an_expired_claims_version_outlives_other_puts(peer, tmp_path, monkeypatch, large_bytes):
-    monkeypatch.setattr(claim_file, "LARGE_BYTES", large_bytes)
+    monkeypatch.setattr(name_writing, "LARGE_BYTES", large_bytes)
     peer.claim("y", NEXT, CLAIM_S)
     assert not peer.keep("y", NEXT, CLAIM_S).reason
     assert version_after_a_restart(tmp_path) == 1

@@ -12,7 +12,7 @@ from membership.bounds import NodeId
 from p2p.core.service import Origin
 from p2p.files.catalogue import CLAIM_S, Catalogue
 from p2p.files.catching_up import ALONE_AGAIN_S, ALONE_S, LONGEST_S, CatchingUp
-from p2p.files.claim_file import ClaimFile
+from p2p.files.name_writing import ClaimFile
 from p2p.messages import file_upkeep as u
 from p2p.messages import files as f
 from p2p.messages.entries import Entry

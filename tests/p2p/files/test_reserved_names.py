@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2p.files import claim_file, name_files
+from p2p.files import name_files, name_writing
 from p2p.messages.entries import Entry
 from p2p.messages.file_upkeep import KeepName
 from p2p.storage import reserve
@@ -39,7 +39,7 @@ class Disk:
 def disk(tmp_path, monkeypatch):
     made = Disk(tmp_path)
     monkeypatch.setattr(reserve, "shutil", SimpleNamespace(disk_usage=lambda _path: made))
-    for module in (claim_file, name_files):
+    for module in (name_writing, name_files):
         monkeypatch.setattr(module, "sync", made.sync)
     yield made
     made.reserve.close()
@@ -81,8 +81,8 @@ def test_the_name_of_a_claim_file_is_synced_although_its_first_write_has_failed(
         raise OSError(errno.ENOSPC, "full")
 
     synced = []
-    monkeypatch.setattr(claim_file, "sync_directory", synced.append)
-    claims = claim_file.ClaimFile(str(tmp_path / "claims"))
+    monkeypatch.setattr(name_writing, "sync_directory", synced.append)
+    claims = name_writing.ClaimFile(str(tmp_path / "claims"))
     with monkeypatch.context() as patch:
         patch.setattr(os, "write", refuse)
         with pytest.raises(OSError, match="full"):

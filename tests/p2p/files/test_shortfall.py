@@ -17,9 +17,9 @@ from p2p.client.host_names import names_of
 from p2p.client.shortfall import FORGET_ADVICE, job_warnings, ring_warnings, shortfall_fields, summary
 from p2p.files.absences import REPAIR_AFTER_META
 from p2p.files.catalogue import Catalogue
-from p2p.files.file_counts import FileCounter
 from p2p.files.holdings import Holdings
 from p2p.files.roster import Roster
+from p2p.files.shortfall import FileCounter
 from p2p.messages.entries import Entry
 from p2p.messages.files import AskFiles, ForgetAbsent
 from p2p.messages.questions import AskMembers, MembersAre
@@ -123,7 +123,7 @@ def test_a_listing_counts_no_copy_on_a_silent_peer(
 
 
 def test_a_count_in_pages_agrees_with_a_listing_and_is_reused(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("p2p.files.file_counts.PAGE_FILES", 50)
+    monkeypatch.setattr("p2p.files.shortfall.PAGE_FILES", 50)
     rng = random.Random(1)
     files = [
         Entry(

@@ -1,6 +1,6 @@
 """When the engine's deadline is searched again."""
 
-from p2p.peer.deadline_cache import REUSE_S, DeadlineCache
+from p2p.peer.parts import REUSE_S, DeadlineCache
 
 
 def after_a_call(cache: DeadlineCache, now: float) -> float:

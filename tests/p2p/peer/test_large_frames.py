@@ -14,7 +14,7 @@ from membership.bounds import NodeId
 from membership.features import said_of_us
 from membership.view import BULK_PORT_META, Member
 from p2p.messages.roles import Role
-from p2p.peer.large_frames import LARGE_BYTES, LargeFrames, frame_in
+from p2p.peer.loop import LARGE_BYTES, LargeFrames, frame_in
 from p2p.transport.interface import BulkArrival
 
 META = ((BULK_PORT_META, "2"), *said_of_us())

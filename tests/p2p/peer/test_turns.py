@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from p2p.peer.turns import Turns
+from p2p.peer.loop import Turns
 
 
 class Loop:

@@ -12,7 +12,7 @@ from mapreduce.packing.specs.spec import RingCache
 from membership.bounds import NodeId
 from p2p.files.catalogue import CACHES, INPUTS
 from p2p.messages.results import Released
-from p2p.process.last_copies import may_hold_last_copy
+from p2p.process.runner import may_hold_last_copy
 from tests.p2p.jobs.results.test_result_replicator import JOB, Ended
 from tests.p2p.memory_swarm import KEYS, MemorySwarm
 from tests.p2p.ring_puts import put

@@ -13,7 +13,7 @@ from membership.swim.effects import Send
 from membership.swim.swim import Swim
 from membership.view import Member
 from p2p.errors import NameNotResolved
-from p2p.process import late_seeds
+from p2p.process import runner
 from p2p.transport.addresses import HostPort
 
 
@@ -25,10 +25,10 @@ def test_a_peer_asks_a_seed_once_its_name_resolves(monkeypatch: pytest.MonkeyPat
             raise NameNotResolved("m2")
         return found
 
-    monkeypatch.setattr(late_seeds, "resolve", resolve)
+    monkeypatch.setattr(runner, "resolve", resolve)
     me = Member(id=NodeId("a"), address="10.0.0.1:7700", incarnation=1)
     swim = Swim(me=me, config=LAN, rng=random.Random(0))
-    service = late_seeds.LateSeeds(["m2:7700"], swim.add_seed, lambda _line: None)
+    service = runner.LateSeeds(["m2:7700"], swim.add_seed, lambda _line: None)
     swim.start(0.0)
     service.start(0.0)
     while (now := service.next_deadline()) < inf:

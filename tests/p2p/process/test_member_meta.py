@@ -22,7 +22,7 @@ from mapreduce.engines.ring.replicas.environment_rules import LACKS_META
 from mapreduce.engines.ring.replicas.link_shares import LINK
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
 from membership.view import Member
-from p2p.files.own_marks import OwnMarks
+from p2p.files.service import OwnMarks
 from p2p.messages.keys import DISK_META, GIVEN_UP_META, NAMES_META
 from p2p.process import runner
 
@@ -32,7 +32,7 @@ SET_LATER = {
     "p2p/core/context.py": [],
     "p2p/core/data_ports.py": [(CLOSED, UNREACHED, SLOW, LINK)],
     "p2p/core/registers.py": [(DISK_META,)],
-    "p2p/files/own_marks.py": [(NAMES_META, FULL), (FAILING, FULL), (DRAINING,)],  # two of those three
+    "p2p/files/service.py": [(NAMES_META, FULL), (FAILING, FULL), (DRAINING,)],  # two of those three
     "p2p/jobs/submitting/packages.py": [(LACKS_META,)],
     "p2p/jobs/recovery/pairs.py": [(GIVEN_UP_META,)],
     "p2p/peer/draining.py": [],

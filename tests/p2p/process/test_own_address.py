@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from p2p.errors import BadConfig, NameNotResolved
-from p2p.process import config, own_address
+from p2p.process import config
 from p2p.process.config import PeerConfig
 from p2p.transport.addresses import HostPort
 from p2p.transport.key_source import KeySource
@@ -35,8 +35,8 @@ def debian(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up)
     monkeypatch.setattr(socket, "create_server", bind)
-    monkeypatch.setattr(own_address, "is_this_machine", lambda text: text.startswith(("127.", "10.0.0.1:")))
-    for module in (config, own_address):
+    monkeypatch.setattr(config, "is_this_machine", lambda text: text.startswith(("127.", "10.0.0.1:")))
+    for module in (config, config):
         monkeypatch.setattr(module, "outbound_host", lambda to: "127.0.0.1" if to.is_loopback else "10.0.0.1")
 
 

@@ -17,12 +17,11 @@ from mapreduce.engines.protocol.messages import HeldGroup
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.system.durable import sync_directory, write_durably
 from membership.bounds import NodeId
-from p2p.files.claim_file import ClaimFile
 from p2p.files.name_files import NameFiles
+from p2p.files.name_writing import ClaimFile
 from p2p.storage.disk import REFUSALS
 from p2p.storage.entries import WHOLE
-from p2p.storage.late_syncs import DELAY_S, MAX_UNDER_WAY
-from p2p.storage.store import Store
+from p2p.storage.store import DELAY_S, MAX_UNDER_WAY, Store
 from p2p.storage.syncing import SyncAtOnce, Syncing, SyncThread
 from p2p.storage.votes import VoteStore
 from p2p.transfers.bulk import Sent

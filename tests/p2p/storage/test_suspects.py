@@ -1,4 +1,4 @@
-"""The claims of `p2p.storage.suspects` and `p2p.storage.pack_salvage`, on one store."""
+"""The claims of `p2p.storage.suspects` and `p2p.storage.segment_checks`, on one store."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ from p2p.packs import index_of, new_pack
 from p2p.storage import segment_checks
 from p2p.storage.entries import WHOLE
 from p2p.storage.io_threads import IoThreads
-from p2p.storage.pack_salvage import CHUNK_BYTES
 from p2p.storage.packed_blocks import PACK_ATTEMPT, files_in, sources_of
+from p2p.storage.segment_checks import CHUNK_BYTES
 from p2p.storage.segments import FILE_STAGE, DamagedSegment, whole_output
 from p2p.storage.store import Store
 from p2p.storage.suspects import MARK

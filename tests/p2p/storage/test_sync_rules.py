@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from p2p.files import name_files
-from p2p.files.claim_file import ClaimFile
 from p2p.files.name_files import NameFiles
+from p2p.files.name_writing import ClaimFile
 from p2p.messages.entries import Entry
 from p2p.storage import syncing
 

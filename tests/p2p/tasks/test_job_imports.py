@@ -11,7 +11,7 @@ import pytest
 
 from mapreduce.interfaces.jobs import Job
 from mapreduce.packing.user_code.code_packing import pack
-from p2p.tasks.job_imports import JobImports
+from p2p.tasks.preloading import JobImports
 
 
 @pytest.mark.parametrize(

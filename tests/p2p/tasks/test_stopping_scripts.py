@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mapreduce.system.stop_pipe import Stop, StopPipe
-from p2p.tasks.stopping_scripts import SAVE_LIMIT_S, StoppingScripts
+from p2p.tasks.runner import SAVE_LIMIT_S, StoppingScripts
 
 
 @pytest.fixture

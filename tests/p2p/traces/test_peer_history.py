@@ -10,7 +10,7 @@ import pytest
 from mapreduce.reports.traces.archive import Archive
 from p2p.messages.traces import AskHistory
 from p2p.traces.copies import TraceCopy
-from p2p.traces.history import MAX_UNPRUNED_BYTES, REST_PER_TRACE_S, PeerHistory
+from p2p.traces.replicator import MAX_UNPRUNED_BYTES, REST_PER_TRACE_S, PeerHistory
 from tests.mapreduce.reports.traces.test_archive import parts_of
 
 MAX_JOBS = 20

@@ -1,4 +1,4 @@
-"""A failure stays listed until a client has seen it; the table of `p2p.traces.history`."""
+"""A failure stays listed until a client has seen it; the table of `p2p.traces.replicator`."""
 
 from __future__ import annotations
 

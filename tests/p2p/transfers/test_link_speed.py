@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from p2p.transfers.link_speed import LEAST_MEASURED_BYTES, TRUSTED_S, LinkSpeed
+from p2p.transfers.bulk import LEAST_MEASURED_BYTES, TRUSTED_S, LinkSpeed
 
 MB = 1_000_000
 

@@ -25,14 +25,13 @@ from p2p.transport.forwarder import LASTING_S, LOGIN_LIMIT_S, Forwarder
 from p2p.transport.interface import LinkEnded, LinkFailed
 from p2p.transport.key_source import KeySource
 from p2p.transport.keys import SshHost, Token, generate
-from p2p.transport.knocks import Knocks
 from p2p.transport.peer_routes import PeerRoutes, SshPeer, SshRoutes
 from p2p.transport.route import DIRECT, PENDING, Route, Way
 from p2p.transport.route_finder import SETTLE_S, STAGGER_S, Race, RouteFinder
 from p2p.transport.saved_ring import SavedHost, SavedRing
 from p2p.transport.ssh import Settings
 from p2p.transport.zmq_sockets import NOT_THROUGH_TUNNEL, new_key_pair
-from p2p.transport.zmq_transport import ZmqTransport
+from p2p.transport.zmq_transport import Knocks, ZmqTransport
 
 KEYS = generate("test", new_key_pair)
 A, B, C = (f"10.0.0.{number}:7700" for number in (1, 2, 3))  # nothing connects to these

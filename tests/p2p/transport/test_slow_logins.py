@@ -10,7 +10,7 @@ import pytest
 
 from p2p.extensions.hosts.login import HostFailed, Login
 from p2p.transport import slow_logins
-from p2p.transport.masters import Master
+from p2p.transport.forwarder import Master
 from p2p.transport.saved_ring import SavedHost
 from p2p.transport.slow_logins import SLOW_S, SlowLogin
 from p2p.transport.ssh import Settings

@@ -20,10 +20,16 @@ from p2p.transport import zmq_inboxes, zmq_sockets, zmq_transport
 from p2p.transport.addresses import HostPort
 from p2p.transport.interface import IN_USE_S, HungUp, LinkFailed
 from p2p.transport.keys import generate
-from p2p.transport.knocks import KNOCK_LIMIT_S, MAX_KNOCKS
 from p2p.transport.zap import Verdict
 from p2p.transport.zmq_sockets import TOO_BUSY, new_key_pair
-from p2p.transport.zmq_transport import IDLE_LIMIT_S, STUCK_LIMIT_S, WAITING_LIMIT_S, ZmqTransport
+from p2p.transport.zmq_transport import (
+    IDLE_LIMIT_S,
+    KNOCK_LIMIT_S,
+    MAX_KNOCKS,
+    STUCK_LIMIT_S,
+    WAITING_LIMIT_S,
+    ZmqTransport,
+)
 from tests.descriptors import open_descriptors
 
 KEYS = generate("test", new_key_pair)

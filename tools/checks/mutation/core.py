@@ -36,7 +36,6 @@ SUPPORTING = (
     "mapreduce/engines/ring/worker/output_pushes.py",
     "mapreduce/engines/ring/worker/worker_job.py",
     "membership/consensus/acceptor.py",
-    "membership/consensus/changes.py",
     "membership/consensus/election.py",
     "membership/consensus/locks.py",
     "membership/consensus/proposer.py",

@@ -33,14 +33,13 @@ from mapreduce.system.sharing.paths import SharedPaths, shared_paths
 from mapreduce.system.sharing.share_errors import Failures
 from membership.view import Status
 from p2p.client.blobs.planning import Blob
-from p2p.extensions.calls.client.batch_files import BatchFiles
+from p2p.extensions.calls.client.batches import BatchFiles
 from p2p.extensions.calls.peer.channel import Channel
 from p2p.extensions.shares.client import ring_share
 from p2p.extensions.shares.client.exchange import ShareListener
 from p2p.extensions.shares.client.lasting_share import LastingShare
-from p2p.extensions.shares.peer import blobs as peers_blobs
 from p2p.extensions.shares.peer import folder, host
-from p2p.extensions.shares.peer.kept import users
+from p2p.extensions.shares.peer.kept import folder_reuse
 from p2p.messages.calls import ChannelClosed
 from p2p.messages.shares import MAX_MESSAGE_BYTES, FromFolder, ToFolder
 from p2p.storage.entries import WHOLE
@@ -82,12 +81,12 @@ def played_ring(seed: int, chance: Random | None = None, size: int = PEERS) -> I
             (ring_share, "RestingThread", scheduler.resting_thread),
             (ring_share.RingShare, "_upload", lambda _, blobs: ring.upload(blobs)),
             (folder, "ThreadPoolExecutor", partial(PlayedExecutor, scheduler)),
-            (peers_blobs, "whole_output", lambda *arguments: (b"", arguments[-1][WHOLE])),
+            (folder, "whole_output", lambda *arguments: (b"", arguments[-1][WHOLE])),
             (ring_share, "cancelled_on_termination", nullcontext),  # it would start a real thread
             (locks, "_may_hold_locks", False),
             (host, "ShareWorkers", PlayedWorkers),
-            (users, "_processes", lambda: {str(os.getpid())}),  # it plays all of them
-            (users, "MAX_ROUNDS", 2),
+            (folder_reuse, "_processes", lambda: {str(os.getpid())}),  # it plays all of them
+            (folder_reuse, "MAX_ROUNDS", 2),
         ]
         if scheduler.chance.random() < SCANNING_RATE:
             stand_ins.append((events, "INotify", Mock(side_effect=OSError)))

@@ -17,7 +17,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from mapreduce.system.sharing.copying import digest_of
-from p2p.client.trash import Trash
+from p2p.client.trash.pool_trash import Trash
 from p2p.client.trash.runs import end_runs
 from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.messages.shares import Link

@@ -13,7 +13,7 @@ from mapreduce.engines.protocol.effects import RunTask, TaskOutput
 from mapreduce.engines.protocol.failures import INPUT_GONE, NOT_BEGUN
 from mapreduce.engines.protocol.messages import AttemptResult
 from mapreduce.engines.protocol.outcome import Failure, StageKind
-from mapreduce.engines.ring.worker.extra_slots import EXTRA_SLOTS
+from mapreduce.engines.ring.worker.slots import EXTRA_SLOTS
 from mapreduce.engines.ring.worker.worker import Worker
 from mapreduce.fragments import Restart
 from tools.simulation.jobs.engine import Made, Run, make

@@ -23,7 +23,7 @@ from mapreduce.tasks.child import child_state
 from mapreduce.tasks.child import main as child
 from mapreduce.tasks.child.task_files import SharedRuns
 from mapreduce.tasks.common.call_marks import Marked, mark_path, read_mark
-from mapreduce.tasks.division import divider, own_time, taped_run, taping
+from mapreduce.tasks.division import divider, taped_run, taping
 from mapreduce.tasks.parent import child_pool as executor
 from mapreduce.tasks.parent.child_process import Child
 from mapreduce.tasks.state import task_watch
@@ -323,7 +323,7 @@ class Children:
         interception.replace(task_watch, "functions_of", lambda *_: ())  # it would watch the simulator
         # The stories' functions have effects, but only on the simulator.
         interception.replace(spec_building, "may_repeat", lambda step: step.backups is not False)
-        interception.replace(own_time, "ran_and_waited_s", lambda: (1.0, 0.0))
+        interception.replace(taping, "ran_and_waited_s", lambda: (1.0, 0.0))
         interception.replace(telling, "_say", lambda _line: None)
         interception.replace(
             child_state, "mark_path", lambda folder, _pid: _mark_path(folder, kernel.current)

@@ -21,7 +21,7 @@ from random import Random
 from p2p.errors import AddressInUse, OversizedFrame
 from p2p.messages.roles import Role
 from p2p.messages.wire import MAX_CONTROL_BYTES
-from p2p.peer.large_frames import COMPRESSED, PLAIN
+from p2p.peer.loop import COMPRESSED, PLAIN
 from p2p.transport.addresses import HostPort
 from p2p.transport.interface import (
     IN_USE_S,

@@ -36,10 +36,10 @@ from p2p.core.ring_clock import RingClock
 from p2p.files import absences, history, outputs, replication
 from p2p.files import service as ring_files
 from p2p.files.catching_up import CatchingUp
-from p2p.files.claim_file import ClaimFile
 from p2p.files.comparing import Comparisons
 from p2p.files.confirming import Confirming
 from p2p.files.job_inputs import JobInputs
+from p2p.files.name_writing import ClaimFile
 from p2p.files.service import RingFiles
 from p2p.files.suspect_review import SuspectReview
 from p2p.files.voter_file import VoterFile

@@ -20,7 +20,7 @@ from mapreduce.engines.protocol.divisions import Divisions
 from mapreduce.plan import DEFAULT_SPLIT_BYTES
 from mapreduce.tasks.calls import retry_rule
 from mapreduce.tasks.division import saving
-from p2p.storage import late_syncs
+from p2p.storage import store
 from tools.simulation.chance import child_random
 from tools.simulation.peers import jobs, slow_jobs
 from tools.simulation.peers.divided import DividedStory
@@ -67,7 +67,7 @@ class SavedStory(DividedStory):
         if self._mishap is _Mishap.NONE and child_random(world.seed, "blackout").random() < 0.5:
             self._mishap = _Mishap.BLACKOUT
             self._calls_to_mishap += random.randint(3 * jobs.MORE_LINES // 2, 5 * jobs.MORE_LINES // 2 - 10)
-            interception.replace(late_syncs, "DELAY_S", ROW_S)
+            interception.replace(store, "DELAY_S", ROW_S)
         self._lost_slots = 0
         self._failing_share = random.choice((0.0, 0.2, 0.4))
         self._failures: Counter[Call] = Counter()

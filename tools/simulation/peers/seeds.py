@@ -22,7 +22,7 @@ from membership.consensus import effects as reg
 from p2p.client.sending import environments, submission
 from p2p.core.registers import JobRegisters
 from p2p.files.catalogue import Catalogue
-from p2p.files.claim_file import ClaimFile
+from p2p.files.name_writing import ClaimFile
 from p2p.messages import files as file_messages
 from p2p.messages.entries import Entry
 from p2p.messages.keys import JOB_KEY

@@ -11,7 +11,7 @@ from __future__ import annotations
 import sys
 
 from p2p import blocks
-from p2p.peer import large_frames
+from p2p.peer import loop
 from p2p.transfers import pace
 from tools.simulation.peers.interception import Interception
 
@@ -44,7 +44,7 @@ _SIZES = {
 def scale_down(interception: Interception, scale: int, block_bytes: int) -> None:
     """Divide the product's sizes and speeds, in every module that names them."""
     modules = [module for name, module in sys.modules.items() if name.startswith(_PACKAGES)]
-    modules.remove(large_frames)  # control frames have their true size
+    modules.remove(loop)  # control frames have their true size
     for module in modules:
         for name, value in list(vars(module).items()):
             if name in _SIZES or name.endswith("BYTES_PER_S"):

@@ -9,13 +9,13 @@ difference makes the user pay for every row again. So it leaves out what changes
 what                                         counts by                          see
 ===========================================  =================================  =======================
 the user's function                          its syntax tree                    `syntax_trees`
-the user's class                             what its author has written        `class_members`
+the user's class                             what its author has written        `version_walk`
 a variable that only the function fills      its first value, such as None      `scratch_variables`
 installed code                               its shortest name                  `installed_values`
 an HTTP client, a logger, a lock             its class                          `installed_values`
 parsed arguments, a dataclass of settings    the attributes that are read       `version_walk`
 a path in the script's folder                its place in that folder           `version_walk`
-an own module that the function imports      the syntax trees that it may use   `imported_later`
+an own module that the function imports      the syntax trees that it may use   `version_walk`
 the special methods of a row's class         their syntax trees                 `lookalikes`
 any other value                              its content                        `version_walk`
 ===========================================  =================================  =======================

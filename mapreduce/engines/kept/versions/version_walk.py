@@ -12,35 +12,57 @@ import sys
 from abc import ABC
 from argparse import Namespace
 from collections import defaultdict
-from collections.abc import Collection, Mapping
-from dataclasses import fields, is_dataclass
-from functools import _lru_cache_wrapper, cached_property, partial, reduce
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from contextlib import suppress
+from dataclasses import MISSING, fields, is_dataclass
+from enum import Enum
+from functools import (
+    _lru_cache_wrapper,
+    cached_property,
+    partial,
+    partialmethod,
+    reduce,
+    singledispatchmethod,
+)
 from hashlib import blake2b
+from importlib.util import decode_source, resolve_name
 from inspect import cleandoc, getattr_static
 from pathlib import PurePath
 from threading import local
-from types import CodeType, FunctionType, ModuleType, SimpleNamespace
+from types import CodeType, FunctionType, MemberDescriptorType, ModuleType, SimpleNamespace
 from typing import Any, Generic, get_origin
 
-from mapreduce.engines.kept.versions.class_members import classes_of_rows, members_of_rows, written_members
-from mapreduce.engines.kept.versions.imported_later import LaterImports
 from mapreduce.engines.kept.versions.installed_values import is_handle, lasting_content, shortest_name
-from mapreduce.engines.kept.versions.our_subclasses import counted_pickle, counted_values, is_reader
+from mapreduce.engines.kept.versions.our_subclasses import (
+    counted_fields,
+    counted_metadata,
+    counted_pickle,
+    counted_values,
+    is_reader,
+)
 from mapreduce.engines.kept.versions.scratch_variables import Scratch
-from mapreduce.engines.kept.versions.syntax_trees import Function, function_text, tree_of
+from mapreduce.engines.kept.versions.syntax_trees import Function, function_text, parsed, tree_of, tree_text
 from mapreduce.instances import Constructor
 from mapreduce.job import Step
 from mapreduce.packing.user_code.blanks import ABSENT, Blank
 from mapreduce.packing.user_code.code import job_module_name
 from mapreduce.packing.user_code.state.bytecode import Path, Uses, uses_of
 from mapreduce.packing.user_code.state.capture import capture_of
-from mapreduce.packing.user_code.state.definitions import closed_values, is_own, module_of, under_its_name
+from mapreduce.packing.user_code.state.definitions import (
+    closed_values,
+    is_own,
+    module_of,
+    spec_of,
+    under_its_name,
+    with_packages,
+)
 from mapreduce.packing.user_code.state.digests import Digests
 from mapreduce.packing.user_code.state.module_sources import is_edited
 from mapreduce.packing.user_code.state.reach import Walk, may_read_descriptions
-from mapreduce.packing.user_code.whose_code import names_of
+from mapreduce.packing.user_code.whose_code import is_users_file, names_of
 from mapreduce.planned import PlannedStep
 from mapreduce.system.annotations import annotations_of
+from mapreduce.system.optional_files import bytes_in
 
 _SET_BY_PYTHON = frozenset({"__annotations__", "__file__", "__name__", "__package__", "__spec__"})
 _READ_NO_DOCSTRINGS = frozenset({"aiohttp", "backoff", "httpx", "loguru", "requests", "tenacity", "urllib3"})
@@ -350,3 +372,200 @@ def _read_params(trees: Collection[Function | None]) -> set[str] | None:
                 ):
                     names.append(name)
     return set(names) if len(names) == mentions else None
+
+
+# -- imported later -------------------------------------------------------------------------------------
+#
+# The user's modules that a function imports by itself count by their source.
+#
+# This process may or may not have imported such a module, and perhaps cannot. All its statements count,
+# except plain functions that nothing names, and the block under `if __name__ == "__main__"`.
+
+_FIND_ANY_FUNCTION = frozenset({"__dict__", "eval", "exec", "getattr", "getmembers", "globals", "vars"})
+
+
+class LaterImports:
+    """What some imports lead to.
+
+    Attributes:
+        names: The importing code and the statements that count use these names.
+    """
+
+    def __init__(self, modules: Iterable[str], names: Iterable[str]) -> None:
+        self.names = {"__getattr__", *names}
+        self._statements: dict[str, list[ast.stmt]] = {}
+        self._unused: dict[ast.stmt, str] = {}  # with the package of each
+        self._compiled: dict[str, bytes] = {}
+        for module in modules:
+            self._read(module)
+        while used := list(filter(self._is_used, self._unused)):
+            for statement in used:
+                self._follow(statement, self._unused.pop(statement))
+
+    def contents(self) -> Iterator[tuple[str, str | bytes]]:
+        """Yield each module's name, and what counts of it."""
+        yield from sorted(self._compiled.items())
+        for module, statements in sorted(self._statements.items()):
+            if used := [one for one in statements if one not in self._unused]:
+                yield module, tree_text(used)
+
+    def _is_used(self, statement: ast.stmt) -> bool:
+        match statement:
+            case ast.FunctionDef(name, decorator_list=[]):
+                return name in self.names or not self.names.isdisjoint(_FIND_ANY_FUNCTION)
+            case ast.If(test, orelse=[]):
+                return ast.unparse(test) != "__name__ == '__main__'"
+            case ast.Expr(ast.Constant()):
+                return "__doc__" in self.names
+        return True
+
+    def _follow(self, statement: ast.stmt, package: str) -> None:
+        for node in ast.walk(statement):
+            match node:
+                case ast.Name(name) | ast.Attribute(attr=name) | ast.alias(name):
+                    self.names.add(name)
+                case ast.Import(aliases):
+                    for alias in aliases:
+                        self._read(alias.name)
+                case ast.ImportFrom(module, aliases, level):
+                    with suppress(ImportError):  # the task's import fails too
+                        absolute = resolve_name("." * level + (module or ""), package)
+                        for alias in aliases:
+                            self._read(f"{absolute}.{alias.name}")  # it may be a submodule
+
+    def _read(self, name: str) -> None:
+        for module in with_packages(name):
+            if module not in self._statements and is_own(module):
+                self._statements[module] = []
+                with suppress(ImportError, SyntaxError, ValueError):  # the task's import fails too
+                    self._read_file(module)
+
+    def _read_file(self, module: str) -> None:
+        spec = spec_of(module)
+        if spec is None or not spec.has_location or not spec.origin or not is_users_file(spec.origin):
+            return
+        content = bytes_in(spec.origin)
+        if not spec.origin.endswith(".py"):
+            self._compiled[module] = content
+            return
+        self._statements[module] = parsed(decode_source(content)).body
+        self._unused |= dict.fromkeys(self._statements[module], spec.parent or "")
+
+
+# -- class members --------------------------------------------------------------------------------------
+#
+# What the author of a class has written, without what Python and libraries derive from it.
+#
+# The derived part, such as a dataclass's `__init__` or pydantic's schema, differs between their versions.
+
+_DECLARATIONS = frozenset(
+    {"__annotations__", "__attrs_attrs__", "__private_attributes__"}
+    | {"__struct_config__", "__struct_defaults__", "__struct_encode_fields__"}
+)
+_BUILDERS = ("__new__", "__init__", "__post_init__", "__annotate_func__")  # a row shows what they have done
+_OF_PROTOCOLS = ("_is_protocol", "_is_runtime_protocol")
+_VALIDATORS = ("field_validators", "field_serializers", "model_validators", "model_serializers", "validators")
+
+
+def written_members(
+    kind: Any, attributes: dict[str, Any], is_assigned: Callable[[str], bool]
+) -> dict[str, Any]:
+    """Choose among the attributes of a class, and add its declared fields.
+
+    Args:
+        is_assigned: It says whether the program's source assigns a name.
+    """
+    is_named_tuple = issubclass(kind, tuple) and "_fields" in attributes
+    found = {}
+    for name, value in attributes.items():
+        if name in ("__doc__", *_OF_PROTOCOLS) or isinstance(value, MemberDescriptorType):
+            continue
+        is_reserved = name.startswith("_") and (name.endswith("_") or is_named_tuple)
+        if not is_reserved or name in _DECLARATIONS or is_assigned(name) or _is_written_method(value):
+            found[name] = value
+    if is_named_tuple:
+        found = {name: value for name, value in found.items() if name not in kind._fields}
+        found["_fields"] = kind._fields, kind._field_defaults
+    if issubclass(kind, Enum):
+        found = {name: value for name, value in found.items() if name not in kind.__members__}
+        found["__members__"] = dict(kind.__members__)
+    if "__dataclass_fields__" in attributes:
+        options = kind.__dataclass_params__
+        found["__options__"] = options.eq, options.order, options.frozen, options.repr
+        found["__fields__"] = [_field(kind, one) for one in counted_fields(kind).values()]
+    if "__pydantic_decorators__" in attributes:
+        declared = getattr(kind, "__pydantic_fields__", None) or kind.model_fields
+        found["__fields__"] = dict(declared)
+        decorators = (getattr(kind.__pydantic_decorators__, name) for name in _VALIDATORS)
+        found["__validators__"] = [
+            (name, getattr(one.info, "fields", ()), one.info.mode)
+            for group in decorators
+            for name, one in group.items()
+        ]
+    return dict(sorted(found.items()))
+
+
+def classes_of_rows(namespaces: Iterable[Mapping[str, Any]]) -> list[type]:
+    """Return the user's classes in sight that a row can have, with their bases."""
+    values = [value for names in {id(one): one for one in namespaces}.values() for value in names.values()]
+    for module in [one for one in values if type(one) is ModuleType and is_own(one.__name__)]:
+        values += vars(module).values()
+    kinds = (one for one in values if issubclass(type(one), type))
+    bases = (
+        base for one in kinds if is_dataclass(one) or issubclass(one, tuple | Enum) for base in one.__mro__
+    )
+    return [base for base in bases if is_own(module_of(base))]
+
+
+def members_of_rows(classes: Iterable[type]) -> list[tuple[str, str, object]]:
+    """Return the class's name, the name and the value of each method or constant of some classes."""
+    found = {}
+    for base in classes:
+        for name, member in vars(base).items():
+            method = _function_of(member)
+            is_method = isinstance(method, FunctionType) and name not in _BUILDERS
+            if _is_written_method(method) if is_method else _is_constant(base, name, member):
+                found[base.__qualname__, name, id(method)] = method
+    return sorted(((owner, name, one) for (owner, name, _), one in found.items()), key=lambda one: one[:2])
+
+
+def _is_constant(kind: type, name: str, member: object) -> bool:
+    """The default of a field is none, since each row has its own value."""
+    is_field = is_dataclass(kind) and any(one.name == name for one in fields(kind))
+    is_plain = isinstance(member, str | bytes | int | float | tuple | list | dict | set | frozenset)
+    return is_plain and not (is_field or name.startswith("_") or isinstance(member, Enum))
+
+
+def _function_of(member: object) -> object:
+    match member:
+        case property():
+            return member.fget
+        case cached_property():
+            return member.func
+        case staticmethod() | classmethod():
+            return member.__func__
+    return member
+
+
+def _field(kind: type, field: Any) -> tuple[object, ...]:
+    defaults = [() if one is MISSING else (one,) for one in (field.default, field.default_factory)]
+    return field.name, defaults, field.init, field.repr, field.compare, counted_metadata(kind, field)
+
+
+def _is_written_method(value: Any) -> bool:
+    if isinstance(value, property):
+        return _is_written_method(value.fget)
+    if isinstance(value, FunctionType) and is_own(value.__globals__.get("__name__")):
+        code = value.__code__
+        is_of_tuple = value.__globals__.get("__name__", "").startswith("namedtuple_")
+        return not (
+            is_of_tuple or "__create_fn__" in code.co_qualname or code.co_filename.startswith("<attrs")
+        )
+    if hasattr(value, "__wrapped__"):
+        return _is_written_method(value.__wrapped__)
+    if isinstance(value, FunctionType):  # a decorator need not say what it wraps
+        held = [one for one in closed_values(value).values() if isinstance(one, FunctionType)]
+        return any(is_own(one.__globals__.get("__name__")) and _is_written_method(one) for one in held)
+    return isinstance(value, partial | partialmethod | singledispatchmethod) or (
+        callable(value) and is_own(module_of(type(value)))
+    )

@@ -3,7 +3,7 @@
 Theory
 ------
 An absent peer is *awaited* for a limited time, during which nothing that it stores counts as lost. The shell
-says which peers are awaited, and which *may return* even after that (`p2p.files.returning`).
+says which peers are awaited, and which *may return* even after that (`p2p.files.absences`).
 
 ===================  =========================  ==============================================================
 no present peer has  while                      the job

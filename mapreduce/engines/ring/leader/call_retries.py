@@ -6,7 +6,7 @@ machine may also be at fault, and must then not use up the row's attempts.
 ======================================  =====================================================================
 the next try is                         it goes to
 ======================================  =====================================================================
-behind a witness                        the peers that `row_trials` names, for up to `LAST_TRY_WAIT_S`
+behind a witness                        the peers that `failed_calls` names, for up to `LAST_TRY_WAIT_S`
 the last one, or a further one          an untried peer, or else any other, if possible without strikes;
                                         it waits as long
 another, after a crash, hang or lack    an untried peer, for up to `UNTRIED_WAIT_S`
@@ -30,12 +30,12 @@ from collections.abc import Set
 from math import inf
 from typing import NamedTuple
 
+from mapreduce.engines.protocol.divisions import Gap
 from mapreduce.engines.protocol.failed_calls import FailedCalls
 from mapreduce.engines.protocol.held_rows import HeldRows
 from mapreduce.engines.protocol.messages import CallFailure
 from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, TaskPool
-from mapreduce.engines.protocol.task_tapes import Gap
 from mapreduce.engines.ring.leader.suitability import Suitability
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.errors import Cause

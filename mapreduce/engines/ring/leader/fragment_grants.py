@@ -29,13 +29,12 @@ from math import inf
 from msgspec.structs import replace
 
 from mapreduce.engines.protocol.config import JobsConfig
-from mapreduce.engines.protocol.divisions import ASK_EVERY_S, Divisions
+from mapreduce.engines.protocol.divisions import ASK_EVERY_S, Divisions, Gap
 from mapreduce.engines.protocol.failures import INPUT_GONE, is_for_lack_of_room, is_innocent, is_of_loading
 from mapreduce.engines.protocol.messages import AskRest, Failed, GrantItem, Piece, RowRange
 from mapreduce.engines.protocol.record import Tape
 from mapreduce.engines.protocol.stages import tape_stage
 from mapreduce.engines.protocol.task_pool import GrantedAttempt, Phase, TaskPool
-from mapreduce.engines.protocol.task_tapes import Gap
 from mapreduce.engines.ring.leader.call_retries import CallRetries
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts
 from mapreduce.engines.ring.leader.locality import usual_speed

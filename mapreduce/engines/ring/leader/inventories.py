@@ -3,7 +3,7 @@
 Only the holders know which outputs they have. A new leader asks all workers (`AskInventory`) and retries
 every `retry_s`. It grants nothing until all live workers have answered or `gather_s` has passed, because a
 task that seems undone may be in progress. It declares no output lost until *all* members have answered,
-however long that takes, and then only by the rules of `mapreduce.engines.ring.replicas.losses`.
+however long that takes, and then only by the rules of the section "losses".
 Nor is any output lost while a peer is awaited (`mapreduce.engines.ring.leader.absent_peers`).
 """
 
@@ -17,7 +17,6 @@ from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.messages import AskInventory
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers
 from mapreduce.engines.ring.leader.workers import PeerStates
-from mapreduce.engines.ring.replicas.losses import Losses
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from membership.bounds import NodeId
 from membership.view import View
@@ -94,3 +93,61 @@ class Inventories:
                 peer.asked_at = -inf
             return []
         return self._tracker.declare_lost(self.losses.due())
+
+
+# -- losses ---------------------------------------------------------------------------------------------
+#
+# Decides when an output is lost. The decision is cautious because it undoes committed work.
+#
+# An output without known holders may still exist: on a partitioned peer that is believed dead, on a
+# restarting peer, or on a peer that received a copy after reporting its inventory. So the output is first
+# marked *missing*, and all peers are asked again. After `lost_grace_s` they are asked a last time, since a
+# copy may have been in flight when its sender died. The output is lost only when all members have answered
+# that request and none has it. Nothing is marked missing while the register lacks a quorum, because the
+# leader itself is then probably cut off.
+
+Output = tuple[int, int]
+"""(stage, task)"""
+
+
+class Losses:
+    """The missing outputs, and since when each has been missing.
+
+    Args:
+        grace_s: An output must be missing for this long before it is declared lost.
+    """
+
+    def __init__(self, grace_s: float) -> None:
+        self._grace_s = grace_s
+        self._since: dict[Output, float] = {}
+        self._asked_for: frozenset[Output] = frozenset()
+        self._asked_last: frozenset[Output] = frozenset()
+
+    def reset_missing(self) -> None:
+        """Clear the missing outputs, because only we may be cut off from their holders."""
+        self._since.clear()
+        self._asked_for = self._asked_last = frozenset()
+
+    def miss(self, gone: frozenset[Output], now: float) -> bool:
+        """Record the outputs without holders after all peers have answered; return True to ask again."""
+        self._since = {output: self._since.get(output, now) for output in sorted(gone)}
+        last = frozenset(output for output, since in self._since.items() if now >= since + self._grace_s)
+        ask = not gone <= self._asked_for or not last <= self._asked_last
+        # An output that is found and goes missing again needs a new request.
+        self._asked_for = gone
+        self._asked_last = last
+        return ask
+
+    def due(self) -> list[Output]:
+        """Return the outputs that are still missing after all peers have answered the last request."""
+        return sorted(self._asked_last)
+
+    @property
+    def missed(self) -> int:
+        """How many outputs are missing."""
+        return len(self._since)
+
+    @property
+    def due_at(self) -> float:
+        """When the first of them can be declared lost."""
+        return min(self._since.values(), default=inf) + self._grace_s

@@ -34,6 +34,7 @@ it has read. It calls `start` once, then the other public methods, and drops the
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from math import inf
@@ -48,12 +49,14 @@ from mapreduce.engines.protocol.effects import Announce, JobEnded, LeaderEffect,
 from mapreduce.engines.protocol.messages import (
     AskFate,
     DropOutputs,
+    HeldAttempt,
     ToLeader,
 )
 from mapreduce.engines.protocol.outcome import NOBODY, Failure
 from mapreduce.engines.protocol.record import JobRecord
 from mapreduce.engines.protocol.report_limits import reportable_failure
 from mapreduce.engines.protocol.stages import StageGraph, dropped_stages
+from mapreduce.engines.protocol.task_pool import TaskPool
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, FindAbsent, nobody_absent
 from mapreduce.engines.ring.leader.broadcasts import Broadcasts
 from mapreduce.engines.ring.leader.current_stage import CurrentStage
@@ -61,16 +64,13 @@ from mapreduce.engines.ring.leader.departures import Departures
 from mapreduce.engines.ring.leader.inventories import Inventories
 from mapreduce.engines.ring.leader.job_endings import Ending
 from mapreduce.engines.ring.leader.leader_counts import LeaderCounts, note_chosen
-from mapreduce.engines.ring.leader.live_progress import LiveProgress
 from mapreduce.engines.ring.leader.locality import Locate, nowhere
 from mapreduce.engines.ring.leader.openings import warnings_of
 from mapreduce.engines.ring.leader.outbox import Outbox
-from mapreduce.engines.ring.leader.own_absence import OwnAbsence
 from mapreduce.engines.ring.leader.peer_deaths import PeerDeaths
 from mapreduce.engines.ring.leader.proposals import Proposals
 from mapreduce.engines.ring.leader.room_forecast import NOTHING_STORED, RoomForecast, StoredInputs
 from mapreduce.engines.ring.leader.room_watch import RoomWatch
-from mapreduce.engines.ring.leader.runtime_limit import RuntimeLimit
 from mapreduce.engines.ring.leader.stage_run import StageRun
 from mapreduce.engines.ring.leader.stalls import StallWatch, node_set
 from mapreduce.engines.ring.leader.worker_messages import WorkerMessages
@@ -81,7 +81,7 @@ from mapreduce.engines.ring.replicas.eligibility import left_out, view_for_targe
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import Cause, RanTooLong
 from mapreduce.packing.specs.spec import JobPlan
-from mapreduce.reports.report.idle_slots import few_slots_warning
+from mapreduce.reports.report.idle_slots import few_slots_warning, why_idle
 from mapreduce.system.plain_text import counted
 from membership.bounds import NodeId
 from membership.view import View
@@ -626,3 +626,133 @@ def _fail_job(proposals: Proposals, out: Outbox, failure: Failure, now: float) -
         # A client that follows the job prints only the events of peers, and may run this one again.
         node = NOBODY if failure.cause is Cause.HAS_STATE else failure.node
         out.event("failed", node, failure.message, now)
+
+
+# -- own absence ----------------------------------------------------------------------------------------
+#
+# Keeps a leader that has slept, or is cut off, from granting all tasks again to its own worker.
+#
+# To such a leader all others seem silent. So in a step with a limit or without backups, a lease expires only
+# just after a proposal was chosen, which shows that a majority still follows this leader. It asks for one a
+# beat ahead, so the tasks of a worker that is really gone wait no longer.
+
+
+@dataclass(slots=True)
+class OwnAbsence:
+    """The doubt of one leader.
+
+    Attributes:
+        needs_proposal: The leader is to propose now, even without a change.
+    """
+
+    _config: JobsConfig
+    needs_proposal: bool = False
+    _chosen_at: float = -inf
+
+    def chosen(self, now: float) -> None:
+        """A proposal of this leader was chosen."""
+        self._chosen_at = now
+        self.needs_proposal = False
+
+    def is_possible(self, pool: TaskPool, now: float) -> bool:
+        """Call this each beat. Return whether leases are over for which the leader may be to blame."""
+        beat_s, lease_s = self._config.beat_s, self._config.lease_s
+        silent_s = now - min((attempt.mentioned_at for attempt in pool.attempts.values()), default=now)
+        self.needs_proposal = silent_s > lease_s - beat_s
+        return silent_s > lease_s and now - self._chosen_at > 2 * beat_s
+
+
+# -- runtime limit --------------------------------------------------------------------------------------
+#
+# Tells a job's leader when the job has run for longer than `--max-runtime` allows.
+#
+# The time counts from the job's first stage, so time in the queue is excluded. The record holds that moment
+# in ring time, so a later leader continues the count.
+#
+# The leader that opened the first stage uses its own monotonic clock and ignores corrections of ring time. A
+# later leader computes the deadline as soon as its ring time is confirmed.
+
+
+class RuntimeLimit:
+    """The limit of one job.
+
+    Args:
+        limit_s: With None, the job may run for as long as it takes.
+
+    Attributes:
+        due_at: The limit is reached at this monotonic time. It is infinity while that time is unknown.
+    """
+
+    def __init__(self, limit_s: float | None) -> None:
+        self.due_at = inf
+        self._limit_s = limit_s
+
+    def begin(self, now: float) -> None:
+        """The first stage was opened by this leader, just now."""
+        if self._limit_s is not None:
+            self.due_at = now + self._limit_s
+
+    def go_on(self, began_at_s: float, wall_offset_s: float) -> None:
+        """Another leader has opened the first stage.
+
+        Args:
+            began_at_s: That happened at this ring time. It is 0.0 if no stage is open.
+            wall_offset_s: Adding it to a monotonic time gives the ring time.
+        """
+        if self._limit_s is not None and began_at_s and self.due_at == inf:
+            self.due_at = began_at_s - wall_offset_s + self._limit_s
+
+    def end(self) -> None:
+        """The job's end is decided."""
+        self._limit_s = None
+        self.due_at = inf
+
+    def text(self) -> str:
+        """Describe the exceeded limit."""
+        assert self._limit_s is not None, "a job without a limit does not exceed it"
+        return f"it ran longer than {self._limit_s:g} s, its limit (--max-runtime)"
+
+
+# -- live progress --------------------------------------------------------------------------------------
+#
+# What a leader shows of its running stage, beyond the record. Nothing but views depends on it.
+
+
+@dataclass(eq=False, repr=False)
+class LiveProgress:
+    """The progress of one leader's job."""
+
+    _plan: JobPlan
+    _stage: CurrentStage
+    _counts: LeaderCounts
+
+    @property
+    def task_status(self) -> str:
+        """The last line that a task of the running stage gave to `task.status`; or a script's news."""
+        if self._plan.is_carrier:
+            return self._counts.calls.status
+        return "" if self._stage.run is None else self._stage.run.status
+
+    @property
+    def running(self) -> list[tuple[NodeId, HeldAttempt]]:
+        """The attempts that have reported figures, with their peers."""
+        if self._plan.is_carrier:
+            return self._counts.calls.running()
+        run = self._stage.run
+        return [] if run is None else run.running.shown(run.pool.attempts)
+
+    @property
+    def divided(self) -> tuple[tuple[int, float], ...]:
+        """The divided tasks of the running stage, with the fraction of each that is done."""
+        if (run := self._stage.run) is None or not run.fragments.is_in_use:
+            return ()
+        return tuple(run.fragments.divisions.shares_done(run.running.lives(run.pool.attempts)).items())
+
+    @property
+    def why_idle(self) -> str:
+        """Why the running stage leaves most slots idle, with the remedy; else ""."""
+        if (run := self._stage.run) is None:
+            return ""
+        step = self._plan.steps[run.stage.step].name
+        lives = list(run.running.lives(run.pool.attempts).values())
+        return why_idle(run.stage.kind, step, lives, idle=run.fragments.idle_slots, slots=run.fragments.slots)

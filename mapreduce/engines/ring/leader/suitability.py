@@ -1,7 +1,7 @@
 """Decides which workers may have a task of a stage, from what the stage has seen of them so far.
 
 `mapreduce.engines.ring.replicas.eligibility` has the rules that need no history. Among the eligible workers,
-a task prefers those with room (`mapreduce.engines.ring.leader.full_peers`), then those on which it has not
+a task prefers those with room (see "full peers"), then those on which it has not
 failed, then those that do not rest (`mapreduce.engines.protocol.rests`). A worker with a slow link gets it
 only if that delays nothing (`mapreduce.engines.ring.leader.weak_links`). A reduce task also needs its
 partition (`mapreduce.engines.ring.leader.reducers`). No worker gets a task whose input is on absent peers
@@ -11,9 +11,12 @@ partition (`mapreduce.engines.ring.leader.reducers`). No worker gets a task whos
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections import Counter
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import NamedTuple
+
+from msgspec.structs import replace
 
 from mapreduce.engines.protocol.config import JobsConfig
 from mapreduce.engines.protocol.failure_streaks import FailureStreak
@@ -32,14 +35,14 @@ from mapreduce.engines.protocol.rests import Rests
 from mapreduce.engines.protocol.stages import Stage, TaskInput
 from mapreduce.engines.protocol.task_pool import TaskPool, TaskState
 from mapreduce.engines.ring.leader.absent_peers import AbsentPeers, HeldTasks
-from mapreduce.engines.ring.leader.full_peers import ReturnedTasks
 from mapreduce.engines.ring.leader.locality import Locality
-from mapreduce.engines.ring.leader.missing_inputs import MissingInputs
 from mapreduce.engines.ring.leader.reducers import Reducers
+from mapreduce.engines.ring.leader.stalls import node_set
 from mapreduce.engines.ring.leader.weak_links import WeakLinks
 from mapreduce.engines.ring.leader.workers import PeerStates
 from mapreduce.engines.ring.replicas.eligibility import Eligibility
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
+from mapreduce.engines.ring.replicas.placement import MAKE_ROOM
 from mapreduce.fragments import Restart
 from mapreduce.packing.specs.spec import JobPlan
 from membership.bounds import NodeId
@@ -234,3 +237,144 @@ class Suitability:
         self.rests.clear(node)
         self.locality.finished(node, now)
         self.weak_links.finished(result.size_bytes, now)
+
+
+# -- full peers -----------------------------------------------------------------------------------------
+#
+# Keeps a stage's tasks away from peers whose disks are full or failing.
+#
+# Theory
+# ------
+# Such a peer is a *last resort*: it gets a task only if no peer with room may run it. It is not left out of
+# the job, because it may have the only GPU or the only copy of an input, and many tasks need little space.
+#
+# ==================================  ======================================================================
+# event                               response
+# ==================================  ======================================================================
+# a peer announces a full disk        Its queued tasks move. Its running ones go on, and may well succeed.
+# it cannot store a task's input      The task moves, and no attempt is counted. The peer does not get that
+#                                     task again while it is marked.
+# a running attempt finds no space,   The task moves, and no attempt is counted, if some peer has neither a
+# or cannot use its cache             mark nor failed so with it. A task that fills every disk still fails.
+# all candidates have returned it     The job waits, and says so at once. If all peers are full, it fails in
+#                                     the end (`mapreduce.engines.ring.leader.room_watch`).
+# the mark is withdrawn               The peer is a candidate like any other.
+# ==================================  ======================================================================
+#
+# These rules only choose among eligible workers, so a stale mark costs time and changes no answer. A leader
+# that takes over starts without this state, and each peer returns the task once more.
+
+
+class ReturnedTasks:
+    """The unfinished tasks of one stage whose input some peer could not store."""
+
+    def __init__(self) -> None:
+        self._peers: dict[int, set[NodeId]] = {}
+
+    def add(self, task: int, node: NodeId) -> None:
+        """A peer had no room for a task's input."""
+        self._peers.setdefault(task, set()).add(node)
+
+    def finished(self, task: int) -> None:
+        """The task needs no room any more."""
+        self._peers.pop(task, None)
+
+    def has_returned(self, node: NodeId, task: int) -> bool:
+        """Whether a peer had no room for a task's input."""
+        return node in self._peers.get(task, ())
+
+    def lacking(self, candidates_of: Callable[[int], frozenset[NodeId]], full: frozenset[NodeId]) -> str:
+        """Describe what a task waits for if all its candidates have returned it and are still full."""
+        for task, peers in self._peers.items():
+            candidates = candidates_of(task)
+            if candidates and candidates <= peers & full:
+                where = node_set(sorted(candidates))
+                return f"room for a task's input: the disk is full on {where}; {MAKE_ROOM}"
+        return ""
+
+
+# -- missing inputs -------------------------------------------------------------------------------------
+#
+# What a leader does when a worker lacks a task's input. Such a failure uses up no attempt, but is bounded.
+#
+# =============  ==========================================  ===============================================
+# failure        meaning                                     response
+# =============  ==========================================  ===============================================
+# InputNotHere   the worker's file is not the submitter's    The worker gets no more tasks of the stage,
+#                                                            unless no other worker is left.
+# InputGone      a part or a map output could not be read    The task pauses. Copies are restored or the
+#                                                            output is recomputed
+#                                                            (`mapreduce.engines.ring.replicas`).
+# =============  ==========================================  ===============================================
+#
+# An input that a worker could not store is also InputGone; see "full peers".
+#
+# Only tries that follow a pause count towards the limit, and none while an awaited peer may have the input
+# (`mapreduce.engines.ring.leader.absent_peers`). The counts belong to one run of a stage: a recomputation or
+# a takeover resets them.
+
+MAX_TRIES = {FailureKind.INPUT_NOT_HERE.value: 15, FailureKind.INPUT_GONE.value: 60}
+"""The most tries of one task, by kind of failure. They are `JobsConfig.retry_s` apart."""
+
+# The first failures to fetch a part are usually due to its holder, later ones to the worker.
+TRIES_BEFORE_MOVING = 3
+
+
+class Response(NamedTuple):
+    """What to do about a failed attempt.
+
+    Attributes:
+        pauses: The leader waits before it grants the task again.
+        moves: The next attempt should go to another worker.
+        final: If it is set, the job fails with it.
+    """
+
+    pauses: bool = False
+    moves: bool = False
+    final: Failure | None = None
+
+
+class MissingInputs:
+    """The missing inputs of one stage."""
+
+    def __init__(self) -> None:
+        self._lacking: set[NodeId] = set()
+        self._tries: Counter[tuple[int, str]] = Counter()
+
+    def usable(self, workers: frozenset[NodeId]) -> frozenset[NodeId]:
+        """Return the workers that may get tasks."""
+        return (workers - self._lacking or workers) if self._lacking else workers
+
+    def failed(
+        self, task: int, failure: Failure, workers: frozenset[NodeId], *, is_awaited: bool
+    ) -> Response:
+        """Take an attempt's failure of any kind; `workers` are all that take tasks."""
+        if failure.kind not in MAX_TRIES:
+            return Response()
+        is_file = failure.kind == FailureKind.INPUT_NOT_HERE
+        if is_file:
+            self._lacking.add(failure.node)
+            if workers - self._lacking:
+                return Response(moves=True)
+        tries = self._tries[task, failure.kind] + 1
+        if is_awaited:
+            tries = min(tries, TRIES_BEFORE_MOVING)
+        self._tries[task, failure.kind] = tries
+        if tries < MAX_TRIES[failure.kind]:
+            return Response(pauses=True, moves=is_file or tries >= TRIES_BEFORE_MOVING)
+        if is_file:
+            kind = FailureKind.INPUT_ERROR
+            advice = (
+                "no running peer has it as it was at submission: it was changed or removed, or the peers "
+                "that had it are gone. Submit the job again, or store the file with 'ringreduce put'"
+            )
+        elif is_for_lack_of_room(failure):
+            kind = FailureKind.ENVIRONMENT_FAILED
+            advice = MAKE_ROOM
+        else:
+            kind = FailureKind.ENVIRONMENT_FAILED
+            advice = (
+                f"gave up after {tries} tries: check that the peers can reach each other's data ports, and "
+                "submit the job again"
+            )
+        return Response(final=replace(failure, kind=kind, message=f"{failure.message}; {advice}"))

@@ -114,7 +114,7 @@ class Eligibility:
         shares: Members with slower links get these shares of new data; see
             `mapreduce.engines.ring.replicas.link_shares`.
         full: The disks of these members are nearly full, or fail; see
-            `mapreduce.engines.ring.leader.full_peers`.
+            `mapreduce.engines.ring.leader.suitability`.
     """
 
     def __init__(self, plan: JobPlan, stage: Stage, view: View) -> None:

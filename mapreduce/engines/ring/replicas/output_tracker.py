@@ -13,7 +13,7 @@ determines:
 * *Copies.* A holder pushes an output to each target that lacks it. Outputs with the fewest copies go first.
   The number of pending orders is bounded, so repair never starves the job.
 * *Losses.* An output without holders counts as missing and eventually declared lost
-  (`mapreduce.engines.ring.replicas.losses`). Its task then runs again.
+  (`mapreduce.engines.ring.leader.inventories`). Its task then runs again.
 
 Each set of target lists sent to workers has a version. A worker reports the version that it has satisfied,
 which implies the holders without listing them. A target that has restarted since may have lost what it

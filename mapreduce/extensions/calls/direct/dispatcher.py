@@ -1,7 +1,7 @@
 """The thread that feeds the owner of calls with events, and performs its effects.
 
 Only this thread touches the owner and the sites. Other threads leave calls and wishes, and wake it. It ends
-no future itself (`mapreduce.extensions.calls.deliveries`), but it prints: so a call's output precedes its
+no future itself (see "deliveries"), but it prints: so a call's output precedes its
 result, and a slow reader slows the workers down instead of filling memory.
 
 An orderly end has three steps: the calls end, the workers exit, and their last shared files are copied back.
@@ -12,6 +12,7 @@ Shell: waits for sites, and prints.
 
 from __future__ import annotations
 
+import threading
 import time
 from collections import deque
 from collections.abc import Callable
@@ -25,8 +26,6 @@ from mapreduce.errors import JobDefinitionError
 from mapreduce.extensions.calls import call_endings
 from mapreduce.extensions.calls.call_mapper import BROKEN, RETURNED, Outcome
 from mapreduce.extensions.calls.call_writer import Pickled
-from mapreduce.extensions.calls.deliveries import Deliveries
-from mapreduce.extensions.calls.direct.backlog import Backlog
 from mapreduce.extensions.calls.direct.decisions import (
     Drop,
     Effect,
@@ -61,6 +60,7 @@ from mapreduce.extensions.calls.objects.registry import Registry
 from mapreduce.extensions.calls.programs import Program
 from mapreduce.extensions.calls.short_arguments import ShortArguments, describe_arguments
 from mapreduce.extensions.calls.unread import CallFuture, Receiver
+from mapreduce.frames import current_frames
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.packing.user_code.environment import variables_of
 from mapreduce.packing.user_code.inherited.log_records import replay
@@ -441,3 +441,143 @@ class Dispatcher:
             self._sweep()
         finally:
             self._is_sweep_queued = False
+
+
+# -- backlog --------------------------------------------------------------------------------------------
+#
+# Notices that calls keep waiting for a worker, so that the user can be told of a limit.
+
+LASTING_S = 2.0
+ASK_AGAIN_S = 5.0
+
+
+class Backlog:
+    """Tracks for how long the calls of one executor have been waiting for a worker.
+
+    Attributes:
+        on_lasting: gets the most calls that may run and the slots of all sites, when calls have waited for
+            `LASTING_S` without a break. It is called again only if it returns True.
+    """
+
+    def __init__(self) -> None:
+        self.on_lasting: Callable[[int, int], bool | None] | None = None
+        self._due_at = inf
+
+    def advance(self, now: float, *, calls: int, slots: int, max_workers: int | None) -> float:
+        """Take the number of unfinished calls, and return when to look again."""
+        limit = min(slots, max_workers or slots)
+        if self.on_lasting is None or not slots or calls <= limit:
+            self._due_at = inf
+        elif now < self._due_at:
+            self._due_at = min(self._due_at, now + LASTING_S)
+        elif self.on_lasting(limit, slots):
+            self._due_at = now + ASK_AGAIN_S
+        else:
+            self.on_lasting = None
+            self._due_at = inf
+        return self._due_at
+
+
+# -- deliveries -----------------------------------------------------------------------------------------
+#
+# Ends futures on a thread of their own, because that runs the user's code: unpickling and callbacks.
+#
+# One thread works in order, as in the standard library, so callbacks need no locks. A callback may wait for
+# another future, though. So a further thread takes over from one that waits for a future, event or queue, and
+# after `STUCK_S` from any other, which may be polling. The queue holds one action for each future.
+
+STALL_S = 0.1
+STUCK_S = 30.0
+IDLE_S = 1.0
+MAX_THREADS = 256  # beyond this, futures wait until a callback returns
+
+
+class Deliveries:
+    """The queue of actions that end one executor's futures, and the threads that run them.
+
+    One thread adds actions, and then calls `tend` until the queue is empty.
+    """
+
+    def __init__(self) -> None:
+        self._actions: deque[Callable[[], object]] = deque()
+        self._threads: list[threading.Thread] = []  # only the last one takes further actions
+        self._lock = threading.RLock()
+        self._changed = threading.Condition(self._lock)
+        self._busy_since = -inf  # of the last thread: inf while it is idle, -inf when it is gone
+        self._is_closed = False
+
+    def add(self, action: Callable[[], object]) -> None:
+        """Queue an action."""
+        self._actions.append(action)
+
+    def is_own_thread(self) -> bool:
+        """Return whether the caller is one of the actions."""
+        return threading.current_thread() in self._threads
+
+    def tend(self) -> float:
+        """Keep the queue moving. Return when to call again."""
+        if not self._actions:
+            return inf
+        with self._lock:
+            now = time.monotonic()
+            has_thread = self._is_moving(now) or self._start_thread()
+            self._changed.notify_all()
+            stranded = [] if has_thread else [self._actions.popleft() for _ in range(len(self._actions))]
+        for action in stranded:
+            action()
+        return now + STALL_S
+
+    def close(self) -> None:
+        """Wait for all actions."""
+        with self._lock:
+            self._is_closed = True
+            self._changed.notify_all()
+        while self.tend() != inf and self._threads:
+            self._threads[-1].join(STALL_S)
+        for thread in self._threads:
+            thread.join()
+
+    def _is_moving(self, now: float) -> bool:
+        busy_s = now - self._busy_since
+        if busy_s < STALL_S:
+            return True
+        return busy_s < STUCK_S and not _waits_for_others(self._threads[-1])
+
+    def _start_thread(self) -> bool:
+        """Return False if the system refuses one, as Python 3.12 does at exit."""
+        self._threads = [thread for thread in self._threads if thread.is_alive()]
+        if len(self._threads) < MAX_THREADS:
+            thread = threading.Thread(target=self._work, name="ringreduce-results", daemon=False)
+            try:
+                thread.start()
+            except RuntimeError:
+                return False
+            self._threads.append(thread)
+            self._busy_since = inf
+        return True
+
+    def _work(self) -> None:
+        thread = threading.current_thread()
+        while self._run_next(thread):
+            pass
+
+    def _run_next(self, thread: threading.Thread) -> bool:
+        with self._lock:
+            if thread is not self._threads[-1]:
+                return False
+            if not self._actions:
+                self._busy_since = inf
+                self._changed.wait_for(lambda: self._actions or self._is_closed, IDLE_S)
+            if not self._actions:
+                self._busy_since = -inf
+                return False
+            action = self._actions.popleft()
+            self._busy_since = time.monotonic()
+        action()
+        return True
+
+
+def _waits_for_others(thread: threading.Thread) -> bool:
+    """Futures, events, queues and semaphores all wait on a condition. A dead thread counts too."""
+    frame = current_frames().get(thread.ident or 0)
+    return frame is None or frame.f_code is threading.Condition.wait.__code__

@@ -27,14 +27,14 @@ sent       it has not begun, and another site is idle  still sent: `Recall` asks
 any        `Aborted`, `abandon`                        ended: `Fail`
 =========  ==========================================  ==================================================
 
-`mapreduce.extensions.calls.direct.fitness` chooses the candidates. A call that dies is *at fault* after
+The section "fitness" chooses the candidates. A call that dies is *at fault* after
 `tries_alone` failures, if one was on a site that has run other calls, or if no site is left to try. So unfit
 sites alone do not fail it, up to `MAX_FAILURES`. A site is named in a `Warn` once another has done better.
 If the last site cannot even begin a call, the call returns to one that could. It then ends with an error of
 its own, and not with that of one site's initializer, which would break the pool.
 
 `mapreduce.extensions.calls.direct.site_room` picks one of the candidates.
-`mapreduce.extensions.calls.direct.quorum` says when calls are held.
+The section "quorum" says when calls are held.
 `mapreduce.extensions.calls.direct.site_speeds` keeps the last calls from a slow site, for a limited time.
 
 Why it is safe
@@ -59,12 +59,12 @@ call finally stays long enough to get its turn.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Collection, Hashable, Iterable
 from dataclasses import dataclass
 from math import ceil, inf
 from typing import TYPE_CHECKING, assert_never
 
-from mapreduce.extensions.calls.direct.call_supply import CallSupply
+from mapreduce.engines.protocol.rests import Rests
 from mapreduce.extensions.calls.direct.decisions import (
     Drop,
     Effect,
@@ -78,8 +78,6 @@ from mapreduce.extensions.calls.direct.decisions import (
     Stop,
     Warn,
 )
-from mapreduce.extensions.calls.direct.fitness import Fitness
-from mapreduce.extensions.calls.direct.quorum import Quorum
 from mapreduce.extensions.calls.direct.site_room import SiteRoom, best_site, unless_passed_over
 from mapreduce.extensions.calls.direct.site_speeds import Outlook, SiteLoad, SiteSpeeds
 from mapreduce.extensions.calls.direct.sites import (
@@ -99,7 +97,6 @@ from mapreduce.extensions.calls.direct.waiting import Call, WaitingCalls
 
 if TYPE_CHECKING:
     from mapreduce.extensions.calls.call_mapper import Outcome
-
 
 MAX_LOSSES = 16  # generous, since most losses are not the call's fault
 ALONE_AFTER_LOSSES = MAX_LOSSES // 2
@@ -577,3 +574,190 @@ class Owner:
             refusals = self._fitness.pop(refused[0]).refusals  # a later call asks again
             refusal = next(iter(refusals.values()))
             self.fail_waiting(lambda call: call.program == refused[0], refusal)
+
+
+# -- call supply ----------------------------------------------------------------------------------------
+#
+# Tells whether a script has submitted all its calls, or feeds further ones as results arrive.
+#
+# joblib and `imap` keep only a few calls waiting. A short queue then says little about the end of the run.
+
+
+class CallSupply:
+    """How the calls of one executor arrive.
+
+    Attributes:
+        function: that of the newest call.
+        progress_at: when a call last ended, or the present work began.
+    """
+
+    def __init__(self) -> None:
+        self.function: Hashable = None
+        self.progress_at = -inf
+        self._is_beginning = False
+        self._has_outcome = False  # since the present work began
+        self._has_later_call = False  # since the last `advance`
+        self._fed_at = -inf
+
+    def note_call(self, function: Hashable, *, is_first: bool) -> None:
+        """Take a submit. The first one finds no other call unfinished."""
+        self.function = function
+        if is_first:
+            self._is_beginning = True
+            self._has_outcome = False
+        self._has_later_call = self._has_outcome
+
+    def note_outcome(self, now: float) -> None:
+        """A call has ended."""
+        self._has_outcome = True
+        self.progress_at = now
+
+    def advance(self, now: float, call_s: float) -> bool:
+        """Return whether the script has followed a result with a call, within about the time of a call."""
+        if self._is_beginning:
+            self.progress_at = now
+            self._fed_at = -inf
+        if self._has_later_call:
+            self._fed_at = now
+        self._is_beginning = self._has_later_call = False
+        return now - self._fed_at <= 1.5 * call_s
+
+
+# -- quorum ---------------------------------------------------------------------------------------------
+#
+# Decides when a lost site's calls may run again, if only one side of a network partition may go on.
+#
+# Theory
+# ------
+# A site that has fallen silent may still run its calls behind a network partition. By default they run again
+# at once. With `--no-resubmit`, or on peers with `--when-alone wait`, they run again only where a job would
+# go on: while more than half of the sites answer. Otherwise they are *held*, also on one of two.
+#
+# A lost site counts as *absent* until a new site takes its place, or until the others have a quorum without
+# it. So losses one after another do not add up. A cut silences its sites together, and a silent site has no
+# slots before it is lost. So a minority cannot reach a quorum by losing the others one at a time.
+
+
+class Quorum:
+    """Counts the sites of one executor that answer, and those that should."""
+
+    def __init__(self, *, resubmits: bool) -> None:
+        self._resubmits = resubmits
+        self._waits_when_alone = False
+        self._slots: dict[int, int] = {}  # by site
+        self._absent = 0
+
+    def see(self, event: SiteReady | SiteLost) -> None:
+        """Take a site's event."""
+        if isinstance(event, SiteReady):
+            if event.site not in self._slots:
+                self._absent = max(0, self._absent - 1)
+            self._slots[event.site] = event.slots
+            self._waits_when_alone |= event.waits_when_alone
+        elif self._slots.pop(event.site, None) is not None and event.may_run_on:
+            self._absent += 1
+
+    def review(self) -> str:
+        """Say why the calls of lost sites are held. Otherwise forget the absent sites, and return ""."""
+        if self._resubmits and not self._waits_when_alone:
+            self._absent = 0
+            return ""
+        total = len(self._slots) + self._absent
+        answering = sum(1 for slots in self._slots.values() if slots)
+        needed = total // 2 + 1
+        if answering >= needed:
+            self._absent = 0
+            return ""
+        option = "--when-alone wait" if self._waits_when_alone else "--no-resubmit"
+        return f"with {option}, the calls of lost peers wait until {needed} of {total} peers answer"
+
+
+# -- fitness --------------------------------------------------------------------------------------------
+#
+# Which sites get the calls of one program, after some have refused it or have failed on its calls.
+#
+# A call prefers the sites where it has not failed, and among those the ones that do not rest
+# (`mapreduce.engines.protocol.rests`). It waits for them even if they are busy.
+#
+# A refusal stands until the site has run a call, and the site is asked again after each rest. Once all sites
+# refuse, only those with an old refusal are asked, once more. So calls fail on fresh refusals only, and they
+# do fail, however long each refusal takes.
+
+REFUSED_FOR_S = 3.0  # a site that can run the program may still be connecting
+FRESH_FOR_S = 3.0
+
+
+class Fitness:
+    """Remembers which sites have refused one program, or have failed on its calls.
+
+    Attributes:
+        proven: the sites that have given an outcome.
+        refusals: those that stand, by site.
+    """
+
+    def __init__(self) -> None:
+        self.rests: Rests[int] = Rests()
+        self.proven: set[int] = set()
+        self.refusals: dict[int, Refused] = {}
+        self._refused_at: dict[int, float] = {}
+        self._all_refuse_since = inf
+
+    def note_outcome(self, site: int) -> None:
+        """A site has run a call to its end."""
+        self.forget(site)
+        self.proven.add(site)
+
+    def note_failure(self, site: int, call: Call, why: str, now: float) -> None:
+        """A call has failed in a way that may be the site's fault."""
+        self._withdraw_refusal(site)
+        if not call.failures:
+            self.rests.strike(site, now)
+        call.failures += ((site, why),)
+        call.avoids |= {site}
+
+    def note_refusal(self, site: int, refusal: Refused, now: float) -> None:
+        """A site cannot run the program just now."""
+        self.refusals[site] = refusal
+        self._refused_at[site] = now
+        self.rests.rest(site, now)
+
+    def acquit_sites(self, call: Call) -> None:
+        """A call has failed for good, so its failures say nothing about the sites."""
+        for site, _ in call.failures:
+            self.rests.clear(site)
+
+    def forget(self, site: int) -> None:
+        """Drop all that is known of a site."""
+        self._withdraw_refusal(site)
+        self.rests.clear(site)
+        self.proven.discard(site)
+
+    def untried(self, call: Call, sites: Iterable[int]) -> frozenset[int]:
+        """Return the sites where a call that has failed may still succeed."""
+        return frozenset(sites).difference(call.avoids, self.refusals)
+
+    def candidates(self, call: Call, sites: Collection[int]) -> frozenset[int]:
+        """Return the sites that may get a call now."""
+        if call.avoids and (untried := self.untried(call, sites)):
+            return self.rests.preferred(untried)
+        return self.rests.preferred(frozenset(filter(self._may_ask, sites)))
+
+    def review_refusals(self, sites: Collection[int], now: float) -> float:
+        """Take all sites, while a call waits. Return when to give up, or infinity."""
+        if not sites or any(site not in self.refusals for site in sites):
+            self._all_refuse_since = inf
+            return inf
+        self._all_refuse_since = min(self._all_refuse_since, now)
+        return inf if any(map(self._may_ask, sites)) else self._all_refuse_since + REFUSED_FOR_S
+
+    def _may_ask(self, site: int) -> bool:
+        if site not in self.refusals:
+            return True
+        if self._all_refuse_since == inf:
+            return not self.rests.is_resting(site)
+        return self._refused_at[site] < self._all_refuse_since - FRESH_FOR_S
+
+    def _withdraw_refusal(self, site: int) -> None:
+        self.refusals.pop(site, None)
+        self._refused_at.pop(site, None)
+        self._all_refuse_since = inf

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from math import inf
+from typing import Protocol, TypeVar
 
-from mapreduce.extensions.calls.direct.headcount import with_free_worker
 from mapreduce.extensions.calls.direct.site_speeds import SpeedVerdict
 
 
@@ -18,7 +18,7 @@ class SiteRoom:
     slots: int
     limit: int | None = None  # `Owner.limit_sites`
     batches: int = 0
-    workers: int = 0  # see `mapreduce.extensions.calls.direct.headcount`
+    workers: int = 0  # see "headcount"
     stalled_at: float = -inf  # when it gave a batch back, unless it has run one since
     is_reported: bool = False
     verdict: SpeedVerdict | None = None  # None: its speed does not matter now
@@ -75,3 +75,32 @@ def best_site(
 def unless_passed_over(sites: Collection[SiteRoom]) -> Collection[SiteRoom]:
     """Leave out the sites that are too slow for the last calls, if there are others."""
     return [site for site in sites if not site.is_passed_over] or sites
+
+
+# -- headcount ------------------------------------------------------------------------------------------
+#
+# Keeps a pool to a total of worker processes, for scripts that tell their workers apart.
+#
+# A site starts a process only for a batch that finds none idle. So it has as many workers as it has run
+# batches at once, and a limit on running batches alone would let each site reach that limit in turn. A site
+# therefore gets a further batch only for a worker that it has, or while the pool has too few.
+#
+# Only the sites that may run the call count. So the workers of a lost, draining or unfit site are replaced.
+
+
+class Staffed(Protocol):
+    """A site: its slots, the batches that it holds, and the most that it has held while one began."""
+
+    slots: int
+    batches: int
+    workers: int
+
+
+SiteT = TypeVar("SiteT", bound=Staffed)
+
+
+def with_free_worker(sites: Sequence[SiteT], total: int) -> list[SiteT]:
+    """Return those of a call's candidates that may get its batch."""
+    may_start_one = sum(max(site.workers, site.batches) for site in sites) < total
+    with_slot = (site for site in sites if site.batches < site.slots)
+    return [site for site in with_slot if may_start_one or site.batches < site.workers]

@@ -45,7 +45,7 @@ class SiteLoad(NamedTuple):
 
 
 class Outlook(NamedTuple):
-    """The calls that wait or run; see `mapreduce.extensions.calls.direct.call_supply` for the rest."""
+    """The calls that wait or run; see `mapreduce.extensions.calls.direct.owner` for the rest."""
 
     calls_left: int
     is_fed: bool

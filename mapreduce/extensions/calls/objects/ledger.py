@@ -28,7 +28,7 @@ passes by the record, and a retry logs again, as it prints again.
 have changed. So three answers do not: that to a mere write, a value read right after a lock's grant, which
 has brought them, and a repetition of the last answer, as in a loop that polls. The end of a wait always
 brings them: an event may have been cleared and set again since the last one. What an object already held at
-the submit (`baselines`) brings none either, unless the caller has had news: it may know of a change between.
+the submit (`registry`) brings none either, unless the caller has had news: it may know of a change between.
 
 Why it is safe
 --------------

@@ -7,14 +7,16 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
+from mapreduce.context import task
+from mapreduce.interfaces.datasets.chain_outputs import Gives
 from mapreduce.interfaces.datasets.chain_stages import Stage
-from mapreduce.interfaces.datasets.chains import Chain, TableChain
+from mapreduce.interfaces.datasets.chains import Chain, PicklingReducer, TableChain
 from mapreduce.interfaces.datasets.columns.expected import expected_columns
-from mapreduce.interfaces.datasets.columns.guessed import giving_way, note_stored_guesses
+from mapreduce.interfaces.datasets.columns.guessed import Untyped, giving_way, guessed_in, note_stored_guesses
 from mapreduce.interfaces.datasets.compiling.flows import (
     Flow,
     RightTable,
@@ -22,15 +24,10 @@ from mapreduce.interfaces.datasets.compiling.flows import (
     csv_readers,
     has_columns,
     is_plain_file,
+    only_adds_paths,
 )
-from mapreduce.interfaces.datasets.compiling.last_steps import LastSteps
-from mapreduce.interfaces.datasets.compiling.ordered_flows import (
-    WITH_PATHS,
-    WITHOUT_PATHS,
-    as_one_task_of_items,
-    needs_all_rows,
-    reduces_all_keys,
-)
+from mapreduce.interfaces.datasets.compiling.step_table import StepTable
+from mapreduce.interfaces.datasets.divisibility import hinders_cache, hinders_fallback
 from mapreduce.interfaces.datasets.functions import Call
 from mapreduce.interfaces.datasets.logical.file_batches import FileBatches
 from mapreduce.interfaces.datasets.logical.nodes import (
@@ -52,17 +49,229 @@ from mapreduce.interfaces.datasets.logical.nodes import (
 )
 from mapreduce.interfaces.datasets.named_columns import Narrowed
 from mapreduce.interfaces.datasets.slicing.cutting import first_inputs
+from mapreduce.interfaces.datasets.verb_functions import counted
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.job import TotalOrder
-from mapreduce.own_inputs import Window
+from mapreduce.job_checks import check_step
+from mapreduce.own_inputs import Items, Window
 from mapreduce.packing.specs.repeatable import may_repeat
 from mapreduce.packing.specs.whole_tasks import ONE_REPARTITION, inherited
 from mapreduce.plan import SPREAD_TASKS
-from mapreduce.planned import PlannedStep
+from mapreduce.planned import Keep, PlannedStep
 from mapreduce.records import readers
 from mapreduce.records.columns import has_arrow
 from mapreduce.records.inputs.local_files import absolute
+from mapreduce.records.outputs.styles import PARQUET, Style, style_of
 from mapreduce.system.plain_text import some_of
+
+# -- last steps -----------------------------------------------------------------------------------------
+#
+# Closes the last flows of a job in the form that its action needs.
+
+# -- flow closing ---------------------------------------------------------------------------------------
+#
+# Adds functions to a flow, and closes it: its functions become the mapper of a step.
+
+# Each function of a chain is a level of recursion in the task.
+MAX_FUSED = 200
+
+
+class FlowClosing(StepTable):
+    """The part of `Compiler` that turns a flow's pending functions into the mapper of a step.
+
+    `Compiler` inherits it, and documents the arguments and attributes. Nothing else uses this class.
+    """
+
+    def closed(self, flow: Flow) -> Flow:
+        """Return the same rows as the output of one step."""
+        return flow if flow.is_step else self._copied(flow)
+
+    def own_step(self, flow: Flow) -> Flow:
+        """Like `closed`, but the step is not kept, and no other reads it."""
+        return flow if self._is_own(flow) else self._copied(flow)
+
+    def keeping(self, flow: Flow, keep: Keep) -> Flow:
+        """Keep the output of a flow's own step."""
+        self._change(flow, keep=keep)
+        self._fixed.update(flow.after)
+        return flow
+
+    def as_tables(self, flow: Flow) -> Flow:
+        """Return the same rows in columns."""
+        return flow if flow.has_tables else self._mapped(flow, "tables")
+
+    def _untyped(self, flow: Flow, names: tuple[str, ...], *, for_parquet: bool = False) -> Flow:
+        if not (names and flow.has_tables):
+            return flow
+        label = "write_parquet()" if for_parquet else "union()"
+        return self._then(
+            flow, Stage(Call("map_tables", Untyped(names, for_parquet), label=label, is_ours=True)), True, {}
+        )
+
+    def _then(self, flow: Flow, stage: Stage, takes_tables: bool, settings: Mapping[str, Any]) -> Flow:
+        flow = replace(flow, row_filters=()) if takes_tables else self._with_row_filters(flow)
+        files = None if flow.read is None or flow.stages or flow.read.inputs.items else flow.read
+        if takes_tables and not flow.has_tables:  # of files, the engine itself makes tables
+            has_schema = files is not None and hasattr(files.reader, "types")
+            flow, stage = (
+                flow if files else self.as_tables(flow),
+                replace(stage, counts_layouts=not has_schema),
+            )
+        # Released programs rely on the parts of other methods; see `fused_reads`.
+        joins_read = only_adds_paths(flow.stages) and stage.call.method in ("flat_map", "filter")
+        is_other = flow.takes_tables != takes_tables or flow.settings or (settings and not joins_read)
+        if (flow.stages and (is_other or self._hinders(flow.stages, stage))) or len(flow.stages) == MAX_FUSED:
+            flow = self.closed(flow)
+        return replace(flow, stages=(*flow.stages, stage), takes_tables=takes_tables, settings=settings)
+
+    def _hinders(self, stages: tuple[Stage, ...], added: Stage) -> bool:
+        """`take` stops only the calls of its last step, and never names the row of a crash."""
+        has_fallback = any(one.call.fallback for one in (*stages, added)) and self._window is None
+        return hinders_cache(stages, added) or (has_fallback and hinders_fallback(stages, added))
+
+    def _with_row_filters(self, flow: Flow) -> Flow:
+        """Return a flow whose last filters take rows."""
+        filters = flow.row_filters
+        if filters:
+            flow = replace(flow, stages=flow.stages[: -len(filters)], row_filters=())
+            self.picks_from_tables -= len(filters)
+        for stage in filters:
+            flow = self._then(flow, stage, False, {})
+        return flow
+
+    def _with_rows(self, flow: Flow) -> Flow:
+        flow = self._with_row_filters(flow)
+        return self.closed(flow) if flow.stages and flow.takes_tables else flow
+
+    def _copied(self, flow: Flow) -> Flow:
+        if flow.has_tables:
+            return self._add("map", flow, PlannedStep(mapper=TableChain(flow.stages)), Form.TABLES)
+        if flow.after and not flow.stages and flow.form is Form.PAIRS:
+            return self._add("map", flow, PlannedStep(mapper=Chain(gives="as is")), Form.PAIRS)
+        is_located = flow.form is Form.LOCATED and not chain_of_flow(flow, "rows").has_batches
+        has_paths = is_located or (flow.read is not None and flow.read.inputs.items is None)
+        return self._mapped(flow, "located" if has_paths and self._asking else "rows")
+
+    def _mapped(self, flow: Flow, gives: Gives, limit: int | None = None) -> Flow:
+        flow = self._with_rows(flow)
+        form = {"tables": Form.TABLES, "located": Form.LOCATED}.get(gives, Form.ROWS)
+        step = PlannedStep(
+            mapper=replace(chain_of_flow(flow, gives), limit=limit), gives_tables=form is Form.TABLES
+        )
+        return self._add("map", flow, step, form)
+
+
+# -- last steps -----------------------------------------------------------------------------------------
+
+# These formats write a row of a table as key and value, but a dict as one value.
+_PAIR_FORMATS = ("text", "msgpack")
+_FOLDER_FORMS: Mapping[str, Gives] = {"parquet": "tables", "objects": "keyed json"}
+_ROW_FORMATS: Mapping[str, tuple[Gives, str]] = {
+    "jsonl": ("json", "lines"),
+    "objects": ("objects", "lines"),
+    **{name: ("tables", name) for name in ("csv", "csv-header", "parquet")},
+}
+
+
+class LastSteps(FlowClosing):
+    """The part of `Compiler` that ends a job in the form that its action needs, such as files or pickles.
+
+    `Compiler` inherits it, and documents the arguments and attributes. Nothing else uses this class.
+    """
+
+    def fetched(self, flow: Flow) -> Flow:
+        """Like `closed`, for rows that the client reads as Python values."""
+        flow = self._with_row_filters(flow)
+        if not flow.stages or not self._can_follow(flow):
+            return self.closed(flow)
+        if flow.takes_tables:
+            return self._following(flow, PlannedStep(mapper=TableChain(flow.stages)), Form.TABLES)
+        return self._ended(flow, "rows")
+
+    def first_rows(self, flow: Flow, limit: int) -> Flow:
+        """Close a flow so that each task stops after so many rows."""
+        return self._ended(flow, "rows", limit)
+
+    def pickled(self, flow: Flow) -> Flow:
+        """Close a flow so that its rows are the pickles of its rows."""
+        reducer = self._is_own(flow) and flow.form is Form.PAIRS and self.steps[flow.after[0]].reducer
+        if not reducer:
+            return self._ended(flow, "pickles")
+        self._change(flow, reducer=PicklingReducer(reducer))
+        return replace(flow, form=Form.ROWS)
+
+    def dropped(self, flow: Flow) -> Flow:
+        """Close a flow whose rows nobody needs."""
+        return self.own_step(flow) if flow.has_tables or self._is_own(flow) else self._mapped(flow, "nothing")
+
+    def written(self, flow: Flow, out_format: str, *, by_key: bool = False) -> tuple[Flow, str]:
+        """Close a flow as an output; return it, and the engine's format in which its step is to write."""
+        gives: Gives
+        if by_key:
+            gives, out_format = ("keyed json", "lines") if out_format == "jsonl" else ("keyed", out_format)
+            return self._mapped(flow, gives), out_format
+        style = style_of(out_format)
+        if style.format == PARQUET and flow.end and flow.has_tables:
+            note_stored_guesses([flow.end])
+            guessed = guessed_in(flow.end)
+            flow = self._untyped(flow, guessed, for_parquet=True)
+            if guessed and self._can_follow(flow):  # a step of its own would change the number of parts
+                flow = self._following(flow, PlannedStep(mapper=TableChain(flow.stages)), Form.TABLES)
+        if style.in_folders:
+            gives = _FOLDER_FORMS.get(style.format, "keyed")
+            return self.own_step(flow) if flow.has_tables else self._as_parts(flow, gives), out_format
+        if flow.stages and flow.stages[-1].call.method == "csv":
+            lines: Any = flow.stages[-1].call.function
+            style = Style("lines", cell_delimiter=lines.delimiter if lines.escape_formulas else "")
+            return self._mapped(flow, "rows"), str(style)
+        if Style(out_format).dialect:
+            return self.own_step(flow) if flow.has_tables else self._as_parts(flow, "rows"), out_format
+        writes_tables = flow.has_tables and not (flow.is_picked and out_format in _PAIR_FORMATS)
+        if writes_tables or (self._is_own(flow) and flow.form is Form.NAMED):
+            return self.own_step(flow), "objects" if out_format in ("lines", "jsonl") else out_format
+        if self._is_own(flow) and flow.form is Form.PAIRS and out_format not in _ROW_FORMATS:
+            self._change(flow, other_rows="bare")
+            return flow, out_format
+        gives, out_format = _ROW_FORMATS.get(out_format, ("fields", out_format))
+        return self._as_parts(flow, gives), out_format
+
+    def _as_parts(self, flow: Flow, gives: Gives) -> Flow:
+        if not self._is_own(flow):
+            return self._mapped(flow, gives)
+        self._change(flow, pieces=1)  # a file for each partition
+        return self._ended(flow, gives)
+
+    def _ended(self, flow: Flow, gives: Gives, limit: int | None = None) -> Flow:
+        """Like `_mapped`, for a last step that may have one task for each part that it reads."""
+        flow = self._with_rows(flow)
+        if not self._can_follow(flow):
+            return self._mapped(flow, gives, limit)
+        step = PlannedStep(
+            mapper=replace(chain_of_flow(flow, gives), limit=limit), gives_tables=gives == "tables"
+        )
+        return self._following(flow, step, Form.TABLES if step.gives_tables else Form.ROWS)
+
+    def _can_follow(self, flow: Flow) -> bool:
+        """Whether the reduce tasks of the step that a flow reads can run its functions."""
+        if not self._is_own(replace(flow, stages=())) or self.steps[flow.after[0]].map_only:
+            return False
+        has_its_tables = flow.form is Form.TABLES or not flow.takes_tables
+        return has_its_tables and all(map(_is_quick, flow.stages))
+
+    def _following(self, flow: Flow, step: PlannedStep, form: Form) -> Flow:
+        (name,) = flow.after
+        check_step(name, step)
+        self._change(flow, then=step, pieces=0)
+        return Flow(after=flow.after, form=form)
+
+
+def _is_quick(stage: Stage) -> bool:
+    """Whether a stage is one of ours that gives the same answer however the rows are divided among tasks."""
+    call = stage.call
+    return call.is_ours and (call.method in ("map", "map_tables") or call.function is counted)
+
+
+# -- compiler -------------------------------------------------------------------------------------------
 
 
 class Compiler(LastSteps):
@@ -434,3 +643,46 @@ def _is_picked(end: Node) -> bool:
         return node.parents if isinstance(node, Kept | United | Deferred | Either) else ()
 
     return any(node.picks_rows for node in in_order([end], sources))
+
+
+# -- ordered flows --------------------------------------------------------------------------------------
+#
+# Gathers the rows for a function with state into one task, and spreads them again behind it.
+#
+# `running.marked_state` says which functions those are.
+
+
+def needs_all_rows(node: Node) -> bool:
+    """Whether a node's function of rows has state."""
+    return not isinstance(node, Grouped) and _is_marked(node)
+
+
+def reduces_all_keys(node: Node) -> bool:
+    """Whether a node's reducer has state."""
+    return isinstance(node, Grouped) and _is_marked(node)
+
+
+def _is_marked(node: Node) -> bool:
+    return bool(node.definitions) and node.definitions[0].needs_all_rows
+
+
+def as_one_task_of_items(flow: Flow) -> Flow | None:
+    """Return a flow of bare items with one task, which needs no shuffle; None for any other flow."""
+    if flow.read is None or flow.read.inputs.items is None or flow.stages:
+        return None
+    values = flow.read.inputs.items.values
+    inputs = replace(flow.read.inputs, items=Items(values, max(1, len(values))), is_one_task=True)
+    return replace(flow, read=replace(flow.read, inputs=inputs), is_gathered=True)
+
+
+def _paired_with_path(row: Any) -> tuple[str, Any]:
+    return task.input_path, row
+
+
+def _restoring_paths(rows: Iterator[Any]) -> Iterator[Any]:
+    for task.input_path, row in rows:
+        yield row
+
+
+WITH_PATHS = Stage(Call("map", _paired_with_path, label="with_path()", is_ours=True))
+WITHOUT_PATHS = Stage(Call("fold", _restoring_paths, label="without_path()", is_ours=True))

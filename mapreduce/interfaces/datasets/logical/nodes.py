@@ -65,7 +65,7 @@ class Node:
     a column that only the folders of `needs_folders_of` have. See `mapreduce.interfaces.datasets.columns`.
 
     It has the `sorting` of its first parent, unless its verb sets another. Earlier actions have passed all
-    its rows to `finished_calls`; see `running.second_actions`.
+    its rows to `finished_calls`; see `running.groundwork`.
     """
 
     has_csv_rows: bool = False

@@ -10,7 +10,7 @@ calls, and only of functions that do nothing but compute.
 
 A rule that `optimizes` may change the default number of parts of a larger shuffle, the order that follows
 from it, and how a combiner's values are divided among tasks. It decides by the input's bytes and the user's
-code, never by slots or time. `row_order` says where no order shows, `order_users` where it must stay, and
+code, never by slots or time. `row_order` says where no order shows, `running.reruns` where it must stay, and
 `plain_functions` which functions may lose their own tasks. `widths` has the rule for the tasks of large
 stages. Rules ask about a step's functions only through `verdicts`.
 

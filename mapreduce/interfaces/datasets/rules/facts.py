@@ -34,7 +34,7 @@ class Facts(NamedTuple):
     """The circumstances of one job.
 
     Attributes:
-        keeps_order: It names what depends on the order of a join or an aggregate; see `order_users`.
+        keeps_order: It names what depends on the order of a join or an aggregate; see `running.reruns`.
         feeds_job: Its rows go to a later job of the same action.
         may_slice: No earlier run has failed for its slices.
         may_broadcast: No earlier run has failed with a `small_table`.

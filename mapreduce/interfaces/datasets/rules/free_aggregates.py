@@ -11,7 +11,7 @@ Why it cannot show
 ------------------
 An aggregate's rows do not depend on the order of its input. But its default partitions follow from the bytes
 that it reads, which the other rules make fewer. So one part stays one, in key order. A larger aggregate gets
-another order, unless something depends on that (`order_users`).
+another order, unless something depends on that (`running.reruns`).
 
 A `top` directly behind it breaks ties by its key, as one part does. So no partition shows there.
 Behind a keep it does not, since later actions take the stored order.

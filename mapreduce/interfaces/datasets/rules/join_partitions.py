@@ -18,7 +18,7 @@ has all of a large text file as a table     likewise, since it cannot be small
 any other                                   likewise, and `may_merge`
 ==========================================  ===============================================================
 
-With `may_merge`, each map task *weighs* the rows of its table (`attempts.table_weights`). If all together
+With `may_merge`, each map task *weighs* the rows of its table (`attempts.row_attempt`). If all together
 would have had one partition, the reduce stage has one task, which reads every partition
 (`mapreduce.plan.reduce_tasks`).
 
@@ -34,7 +34,7 @@ Why it cannot show
    job's record from the stage's opening on, and a repeated stage keeps it.
 5. *No run is missed.* Only a peer that holds all partitions gets the task, and none is freed before its part
    is committed (`mapreduce.engines.ring.replicas.output_tracker`).
-6. *A larger join's order may change*, unless something depends on it (`order_users`).
+6. *A larger join's order may change*, unless something depends on it (`running.reruns`).
 
 Small files are stored as before. That costs little, and they may be lists of far larger downloads. If only
 one table is small, storing costs as much as the large one. It is done where slow functions outweigh that

@@ -9,8 +9,10 @@ import os
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
+from math import ceil
 from typing import TYPE_CHECKING, Any
 
+from mapreduce.engines.disk_estimate import MARGIN, JobSize, StepSize, assumed_step
 from mapreduce.errors import RingreduceError
 from mapreduce.interfaces.datasets.chains import TableChain
 from mapreduce.interfaces.datasets.columns.known import columns_of
@@ -19,11 +21,13 @@ from mapreduce.interfaces.datasets.compiling.flows import Flow, RightTable
 from mapreduce.interfaces.datasets.logical.nodes import Deferred, Form, Node
 from mapreduce.interfaces.datasets.planning import Plan
 from mapreduce.interfaces.datasets.rules import small_sides
-from mapreduce.interfaces.datasets.rules.step_graph import stages_of
-from mapreduce.interfaces.datasets.running.disk_line import disk_line
+from mapreduce.interfaces.datasets.rules.facts import Facts
+from mapreduce.interfaces.datasets.rules.fused_joins import can_be_side
+from mapreduce.interfaces.datasets.rules.join_partitions import can_merge, file_bytes, may_outgrow_files
+from mapreduce.interfaces.datasets.rules.plain_functions import Work
+from mapreduce.interfaces.datasets.rules.step_graph import is_aggregate, joins_of, readers_of, stages_of
 from mapreduce.interfaces.datasets.running.groundwork import FETCHED, STORED, Groundwork
 from mapreduce.interfaces.datasets.running.job_nodes import needing_jobs, reads_right_itself
-from mapreduce.interfaces.datasets.running.stored_lines import stored_lines
 from mapreduce.interfaces.datasets.sources.source_nodes import items_node
 from mapreduce.interfaces.datasets.verdicts import Division, verdict_of
 from mapreduce.interfaces.sessions.session import Session
@@ -31,17 +35,22 @@ from mapreduce.own_inputs import OwnInputs
 from mapreduce.packing.specs.options import checked
 from mapreduce.packing.specs.step_inputs import item_starts, sources_to_plan, splits_of
 from mapreduce.packing.specs.whole_tasks import with_division_options
-from mapreduce.plan import DEFAULT_SPLIT_BYTES, MAX_TASKS, default_partitions
+from mapreduce.plan import (
+    DEFAULT_REPLICAS,
+    DEFAULT_SPLIT_BYTES,
+    MAX_TASKS,
+    default_partitions,
+    execution_order,
+)
 from mapreduce.planned import PlannedJob, PlannedStep
-from mapreduce.records.inputs.names import without_secrets
+from mapreduce.records.inputs.names import is_on_peers, is_remote, is_ring, without_secrets
 from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.inputs.split_planning import SPLIT_SLOP
-from mapreduce.system.plain_text import size_text
+from mapreduce.system.plain_text import counted, size_text
 from mapreduce.system.sharing.lazy_share import planning_with
 
 if TYPE_CHECKING:
     from mapreduce.steps.operations import Join
-
 
 SHOWN_PATHS = 3
 # In memory, rows take many times their size. From here on a partition may not fit into a usual task.
@@ -287,3 +296,138 @@ def _input_of(session: Session, job: PlannedJob, step: PlannedStep) -> str:
 
 def _counted(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
+
+
+# -- disk line ------------------------------------------------------------------------------------------
+#
+# Writes the line of `Dataset.explain` that says how much disk space a job needs.
+
+ASSUMPTION = "if each step writes as much as it reads"
+
+
+def disk_line(session: Session, job: PlannedJob) -> str:
+    """Estimate the disk that a job needs, from the sizes of its files."""
+    inputs = [own for step in job.steps.values() for own in _inputs_of(step)]
+    paths = sorted({path for own in inputs for path in own.paths})
+    if not paths or any(path == "-" or is_on_peers(path) for path in paths):
+        return "disk: unknown, since only the job can measure its input"
+    sizes = {path: _size_bytes(session, path) for path in paths}
+    steps = _steps(session, job, sizes)
+    assumption = ASSUMPTION
+    reads_kept = any(not (step.after or _inputs_of(step)) for step in job.steps.values())
+    if reads_kept or any(own.items is not None for own in inputs):
+        assumption += "; items and the rows of earlier jobs are not counted"
+    peers = session.engine.peers_for_ranges()
+    if not peers and session.engine.outlives_client:
+        return "disk: unknown, since the ring's peers are not known"
+    if not peers:
+        enough_bytes = MARGIN * JobSize(steps=steps).peak_bytes()
+        return f"disk: about {size_text(enough_bytes)} beside the input, {assumption}"
+    size = JobSize(
+        steps=steps,
+        input_bytes=sum(sizes[path] for path in paths if is_ring(path) or not is_remote(path)),
+        replicas=session.options.get("replicas") or DEFAULT_REPLICAS,
+        slots=session.engine.slots_for_slices(None),
+    )
+    return (
+        f"disk: about {size_text(size.enough_bytes(peers))} a peer on {counted(peers, 'peer')}, including "
+        f"all copies and {size_text(size.input_bytes)} of stored input, {assumption}"
+    )
+
+
+def _steps(session: Session, job: PlannedJob, sizes: dict[str, int]) -> list[StepSize]:
+    steps: dict[str, StepSize] = {}
+    for name in execution_order(job.steps):
+        step = job.steps[name]
+        read_bytes = sum(steps[before].parts_bytes for before in step.after)
+        read_bytes += sum(sizes[path] for own in _inputs_of(step) for path in own.paths)
+        chosen = None if step.map_only else step.partitions or session.options.get("partitions")
+        parts = chosen or default_partitions(ceil(read_bytes), step.width)
+        after = [list(steps).index(before) for before in step.after]
+        steps[name] = assumed_step(read_bytes, parts, after, map_only=step.map_only, is_kept=bool(step.keep))
+    return list(steps.values())
+
+
+def _inputs_of(step: PlannedStep) -> list[OwnInputs]:
+    readers = step.sides.values() if step.sides else [step]
+    return [one.inputs for one in readers if isinstance(one.inputs, OwnInputs)]
+
+
+def _size_bytes(session: Session, path: str) -> int:
+    with session.engine.sources([path], hidden=hidden_in(session.options)) as sources:
+        return sum(source.size_bytes for source in sources)
+
+
+# -- stored lines ---------------------------------------------------------------------------------------
+#
+# Says for `explain` why a join's tables or rows are stored, and which verb is the cause.
+#
+# It describes a finished plan. The rules themselves are `join_partitions`, `fused_joins` and
+# `fused_functions`.
+
+
+def stored_lines(job: PlannedJob, facts: Facts) -> dict[str, list[str]]:
+    """Return the lines of each join."""
+    lines = {}
+    for name in joins_of(job):
+        join = job.steps[name]
+        tables = [one for one in join.after if not join.sides and _only_maps(job.steps[one])]
+        lines[name] = [f"{one} is stored first, since {_why_table(job, name, one, facts)}" for one in tables]
+        if reason := _why_rows(job, name, facts):
+            lines[name].append(f"its rows are stored, since {reason}")
+    return lines
+
+
+def _only_maps(step: PlannedStep) -> bool:
+    return step.map_only and not step.keep
+
+
+def _why_table(job: PlannedJob, name: str, table: str, facts: Facts) -> str:
+    step = job.steps[table]
+    both = [job.steps[one] for one in job.steps[name].after]
+    if facts.has_fixed_steps(job):
+        return "a named keep, or an option of the session, applies to each step"
+    if len(readers := readers_of(job)[table]) > 1:
+        return f"{' and '.join(readers)} both read it"
+    if culprit := next((one for one in both if one.map_only and not one.keep and not can_be_side(one)), None):
+        return f"{_verbs(culprit)} has state or options, or asks for its task"
+    if any(one.after or one.keep for one in both):
+        return "the join reads rows of another step, whose size decides its partitions; give it partitions="
+    size_bytes = file_bytes(both, facts)
+    if size_bytes is None or default_partitions(size_bytes) == 1:
+        return "the join's input is small, or its size is unknown"
+    if not (facts.session.optimizes and can_merge(facts)):
+        return "its size decides the join's partitions here; give the join partitions="
+    if user := facts.keeps_order():
+        return f"{user} depends on the order of the join's rows"
+    if verdict_of(step).calls and verdict_of(step).work > Work.TABLE_LOOP:
+        return f"{_verbs(step)} may be slow, and gets more tasks that way"
+    if not facts.partitions_of(job.steps[name]) and may_outgrow_files(job, name, facts):
+        return "a function may make a large table of a small file; give the join partitions="
+    return "the other table needs tasks of its own, or its tasks could not tell the tables by their files"
+
+
+def _why_rows(job: PlannedJob, name: str, facts: Facts) -> str:
+    """Return "" if they are the result, or if the join's tasks run what follows."""
+    readers = readers_of(job)[name]
+    if job.steps[name].then or not readers:
+        return ""
+    if len(readers) > 1:
+        return f"{' and '.join(readers)} both read them"
+    step = job.steps[readers[0]]
+    if not verdict_of(step).calls:
+        own_step = f"{readers[0]} is a step of its own"
+        if getattr(job.steps[name].operation, "used", None) is not None:
+            return f"{own_step}, which gets only the columns that it uses"
+        user = facts.keeps_order() if is_aggregate(step) else ""
+        return f"{own_step}, which gets all columns for the sake of {user}" if user else own_step
+    if verdict_of(step).work > Work.ROW_LOOP:
+        return f"{_verbs(step)} may be slow or have side effects, and so gets tasks of its own"
+    return f"{_verbs(step)} runs in the map tasks of {readers[0]}"
+
+
+def _verbs(step: PlannedStep) -> str:
+    return (
+        ", ".join(map(str, verdict_of(step).calls or [stage.call for stage in stages_of(step)]))
+        or "its reader"
+    )

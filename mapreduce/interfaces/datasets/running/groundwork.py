@@ -6,22 +6,26 @@ Shell: runs jobs.
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Self
+from weakref import WeakSet
 
-from mapreduce.errors import BadValue
-from mapreduce.interfaces.datasets.columns.misspelt import check_joined_columns
+from mapreduce.errors import BadValue, JobDefinitionError
+from mapreduce.interfaces.datasets.columns.known import columns_of
 from mapreduce.interfaces.datasets.compiling.flows import Flow, RightTable
 from mapreduce.interfaces.datasets.logical.left_columns import may_rename, outline_of
 from mapreduce.interfaces.datasets.logical.nodes import (
+    Aggregate,
     Deferred,
     Form,
     Joined,
     Kept,
     Lease,
+    Mapped,
     Node,
     Read,
+    Select,
     check_caches,
     in_order,
     kept,
@@ -37,11 +41,13 @@ from mapreduce.interfaces.datasets.running.job_nodes import (
     reads_right_itself,
 )
 from mapreduce.interfaces.datasets.running.reruns import OWN_COUNTERS, Reruns
-from mapreduce.interfaces.datasets.running.second_actions import note_complete, warn_of_repeats
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.planned import Keep
 from mapreduce.records.columns.categories import check_kept
 from mapreduce.records.columns.none_results import check_results
+from mapreduce.records.columns.plain_rows import Names, missing_column
+from mapreduce.records.readers.rows import columns_like
+from mapreduce.system.warning_lines import warn
 from mapreduce.system.work_directory import WorkDirectory
 
 FETCHED: Action[Flow] = Action(lambda compiler, flows: compiler.fetched(flows[0]), takes_any_order=True)
@@ -217,3 +223,100 @@ def stored_rows(session: Session, node: Node, lease: Lease, *, pickled: bool = F
         result, _ = work.run(lambda _compiler, _flows: None)
     result.close()
     return stored
+
+
+# -- second actions -------------------------------------------------------------------------------------
+#
+# Warns before an action repeats a waiting function, whose calls are often paid for.
+#
+# A dataset stores no rows, so each action makes all its calls again. They may then give other results: two
+# outputs that are meant to divide the rows would overlap.
+
+_computed_keeps: WeakSet[Node] = WeakSet()
+
+
+def warn_of_repeats(ends: Sequence[Node], nodes: Sequence[Node]) -> None:
+    """Warn of each waiting function among the `nodes` of a job that has had all its rows before."""
+    repeated = [node for node in _waiting(nodes) if _has_run(node)]
+    if not repeated:
+        return
+    unkept = set(in_order(ends, lambda node: () if _may_be_reused(node) else node.parents))
+    for node in filter(unkept.__contains__, repeated):
+        warn(
+            f"{node.stage.call.place} has already run on all these rows, and this action calls it again. To "
+            'call it once, put keep() behind it before the first action, or give it cache="NAME"'
+        )
+
+
+def note_complete(nodes: Sequence[Node]) -> None:
+    """Remember that a job has computed all rows of these nodes."""
+    _computed_keeps.update(node for node in nodes if isinstance(node, Kept))
+    for node in _waiting(nodes):
+        if not _has_run(node):
+            node.parents[0].finished_calls += (node.stage.call,)
+
+
+def _waiting(nodes: Sequence[Node]) -> Iterator[Mapped]:
+    mapped = (node for node in nodes if isinstance(node, Mapped))
+    return (node for node in mapped if node.stage.call.shares and not node.stage.cached)
+
+
+def _has_run(node: Mapped) -> bool:
+    call = node.stage.call
+    return any(
+        one.function is call.function and one.method == call.method for one in node.parents[0].finished_calls
+    )
+
+
+def _may_be_reused(node: Node) -> bool:
+    """Such a keep is computed again only if something has changed."""
+    return isinstance(node, Kept) and (node in _computed_keeps or node.keep.name is not None)
+
+
+# -- misspelt -------------------------------------------------------------------------------------------
+#
+# Refuses a misspelt column before a join's first call, if the known columns show the mistake.
+#
+# A join reads both sides to their ends before it finds that one lacks a column, and the other side's calls
+# may be paid for. Behind a user's function only tasks can tell (`expected`).
+
+
+def check_joined_columns(nodes: Sequence[Node]) -> None:
+    """Raise `JobDefinitionError` if a join, or a verb before it, names a column that no row can have.
+
+    Args:
+        nodes: They are still to be computed, and are given parents first.
+    """
+    behind_calls: set[Node] = set()
+    certain: set[Node] = set()
+    for node in nodes:
+        if node.definitions or not behind_calls.isdisjoint(node.parents):
+            behind_calls.add(node)
+        if isinstance(node, Select | Aggregate) or (certain.issuperset(node.parents) and not _may_add(node)):
+            certain.add(node)
+    # Without calls, the job costs less than the samples and footers might.
+    joins = [node for node in nodes if isinstance(node, Joined) and node in behind_calls]
+    for node in in_order(joins):
+        for source, names in node.named_columns:
+            if source in certain and (problem := _missing(source, names)):
+                raise JobDefinitionError(f"{_side(node, source)} has {problem}")
+
+
+def _may_add(node: Node) -> bool:
+    """Even a filter may change its row, and kept rows may be older than their files."""
+    return bool(node.definitions or isinstance(node, Kept) or (isinstance(node, Read) and node.folder_names))
+
+
+def _missing(source: Node, names: Names) -> str:
+    columns = columns_of(source)
+    if columns is None or not (columns.is_complete and columns.types):  # an empty table may have no columns
+        return ""
+    known = tuple(columns.types)
+    absent = (name for name in names if name not in known and not columns_like(known, name))
+    return next((missing_column(name, known) for name in absent), "")
+
+
+def _side(node: Node, source: Node) -> str:
+    if not isinstance(node, Joined):
+        return "a table before a join"
+    return f"join() at {node.where}: its {'right' if source is node.parents[1] else 'left'} table"

@@ -13,18 +13,18 @@ from contextlib import ExitStack, suppress
 from dataclasses import asdict, dataclass, replace
 from typing import Any
 
-from mapreduce.errors import JobDefinitionError, OutputError, RingreduceError, UsageError
+from mapreduce.errors import InputError, JobDefinitionError, OutputError, RingreduceError, UsageError
 from mapreduce.interfaces.datasets.api.verbs import own
 from mapreduce.interfaces.datasets.columns.guessed import guessed_in
 from mapreduce.interfaces.datasets.columns.known import columns_of, origins_of
 from mapreduce.interfaces.datasets.compiling.compiler import Compiler
 from mapreduce.interfaces.datasets.compiling.flows import Flow
-from mapreduce.interfaces.datasets.logical.in_place import check_folder_columns_are_read
 from mapreduce.interfaces.datasets.logical.left_columns import may_rename, outline_of
 from mapreduce.interfaces.datasets.logical.nodes import (
     Either,
     Joined,
     Lease,
+    Mapped,
     Node,
     Read,
     in_order,
@@ -37,8 +37,9 @@ from mapreduce.interfaces.datasets.running.job_nodes import find_layouts, needin
 from mapreduce.interfaces.datasets.running.rechecking import freeze_overwritten_keeps
 from mapreduce.interfaces.datasets.sources.source_nodes import format_ending
 from mapreduce.interfaces.datasets.sources.table_files import warn_of_slips
-from mapreduce.interfaces.datasets.verb_functions import OnlyLines
+from mapreduce.interfaces.datasets.verb_functions import OnlyLines, with_path
 from mapreduce.interfaces.sessions.session import Session
+from mapreduce.packing.specs.folder_guard import check_no_column_is_lost, omits_folder_columns
 from mapreduce.packing.specs.options import checked
 from mapreduce.planned import Keep
 from mapreduce.records.columns.plain_rows import Names
@@ -52,6 +53,7 @@ from mapreduce.records.inputs.names import (
     shown,
     without_secrets,
 )
+from mapreduce.records.inputs.remarks import hidden_in
 from mapreduce.records.outputs.changed_folders import check_not_outdated, note_outdated, one_write
 from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.repeats import already_written, may_read
@@ -418,3 +420,33 @@ def write_files(session: Session, node: Node, directory: str, *, overwrite: bool
     _announce_detour(session, [directory], "write parts, or let your function upload each file")
     output.write(actions.rows(session, own(node, "map", checked_file, "write_files()")))
     freeze_overwritten_keeps([with_home(directory)], [node])
+
+
+# -- in place -------------------------------------------------------------------------------------------
+#
+# Finds the reads of a dataset that ignore folders such as `day=1/` in the output that it replaces.
+#
+# `mapreduce.packing.specs.folder_guard` judges their files. A dataset may take several jobs, and the one that
+# writes need not be the one that reads.
+
+
+def check_folder_columns_are_read(session: Session, end: Node, output: str, partition_by: Names = ()) -> None:
+    """Raise `OutputError` if replacing `output` with these rows would lose a column of its folders."""
+    nodes = in_order([end])
+    asked: set[Node] = {read for node in nodes for read in node.needs_folders_of}
+    asked.update(in_order(list(filter(_reads_path, nodes))))
+    hidden = hidden_in(session.options)
+    for read in nodes:
+        if not isinstance(read, Read) or read in asked or read.adds_folder_columns:
+            continue
+        paths = [path for path in read.inputs.paths if may_read(path, output)]
+        if paths and omits_folder_columns(read.reader):
+            # The job reports an `InputError`, if it needs these files.
+            with suppress(InputError), session.engine.sources(paths, hidden=hidden) as files:
+                check_no_column_is_lost(files, output, partition_by)
+
+
+def _reads_path(node: Node) -> bool:
+    if isinstance(node, Mapped) and node.stage.call.function is with_path:
+        return True
+    return any(definition.asks_for_path for definition in node.definitions)

@@ -32,7 +32,7 @@ a named keep                                       not made: its tasks are the u
 
 `sizing` chooses the slices and `rewriting` puts them into the job, before it is packed. So every attempt and
 every resubmission has the same ones, and engines need not know of them. If a row cannot travel
-to its `reassembly`, the action runs again without slices.
+to its reassembly (`rewriting`), the action runs again without slices.
 
 Before a shuffle that leaves slices apart, the splits do not show either. On a ring they are then *aligned*
 with the runs of blocks, so that no task needs blocks of two peers.

@@ -13,15 +13,18 @@ Shell: reads files, and runs jobs.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, fields, replace
+from decimal import Decimal
+from math import fsum, isclose
 from operator import itemgetter
+from typing import NamedTuple
 
 from mapreduce.errors import InputError
-from mapreduce.interfaces.datasets.sources.column_types import column_readings
 from mapreduce.interfaces.datasets.sources.sample_positions import (
     BATCH_BYTES,
     Beginning,
@@ -45,7 +48,6 @@ from mapreduce.interfaces.datasets.sources.sample_reading import (
     untyped,
 )
 from mapreduce.interfaces.datasets.sources.sampled_damage import SampledDamage
-from mapreduce.interfaces.datasets.sources.total_rows import JUDGED_LAST_ROWS, Totals, may_end_with_totals
 from mapreduce.interfaces.sessions.session import Session
 from mapreduce.records.columns.plain_rows import MAX_COLUMNS
 from mapreduce.records.inputs.damage import ignoring_damage, is_damage
@@ -54,10 +56,11 @@ from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Csv
 from mapreduce.records.readers.batches import Batch
-from mapreduce.records.readers.field_samples import FieldSample
+from mapreduce.records.readers.field_samples import FieldSample, looks_like_number
+from mapreduce.records.readers.field_types import plain_number
 from mapreduce.records.readers.folders import folder_columns
 from mapreduce.records.readers.headers import separator_in
-from mapreduce.records.readers.inference import ColumnSample
+from mapreduce.records.readers.inference import ColumnSample, Notation, narrowest, type_of
 from mapreduce.records.readers.rows import plain_name
 from mapreduce.records.readers.table_rows import RowBatch
 from mapreduce.system.warning_lines import warn
@@ -435,3 +438,279 @@ def with_all_columns(reader: Csv, paths: Sequence[str]) -> Csv:
             if not missing:
                 break
     return replace(reader, all_columns=tuple(all_columns))
+
+
+# -- column types ---------------------------------------------------------------------------------------
+#
+# Settles how each column of CSV is read, once its sample is complete: its type, its separators, its gaps.
+
+
+@dataclass(frozen=True, slots=True)
+class ColumnReadings:
+    """The columns that need more than a type, by their names in the header."""
+
+    numbers: Mapping[str, Reading]
+    dates: tuple[str, ...]
+
+    def kind_of(self, column: ColumnSample) -> type:
+        """Return the type of an undeclared column."""
+        return self.numbers[column.name].kind if column.name in self.numbers else column.kind
+
+    def applied_to(self, reader: Csv) -> Csv:
+        """Return a reader that follows them."""
+        separators = {name: (one.decimal, one.thousands) for name, one in self.numbers.items()}
+        return replace(reader, separators=separators or None, dates=self.dates)
+
+
+def column_readings(
+    columns: Mapping[str, ColumnSample], reader: Csv, *, finds_separators: bool, is_ours: bool, is_whole: bool
+) -> ColumnReadings:
+    """Judge all columns of some files, and tell their samples what the reader will do.
+
+    Args:
+        columns: They have the names by which the reader's options know them.
+        reader: It has the user's options, and the files' delimiter.
+        finds_separators: The user has named neither `decimal` nor `thousands`.
+        is_ours: Jobs have written the files, whose numbers have no separators but the decimal point.
+        is_whole: The sample has every row.
+
+    Raises:
+        InputError: the numbers of a column are ambiguous.
+    """
+    declared = reader.types or {}
+    used = {name: column for name, column in columns.items() if name in (reader.columns or columns)}
+    numbers: dict[str, Reading] = {}
+    if finds_separators and not is_ours:
+        numeric = {
+            column.name: column.fields
+            for name, column in columns.items()
+            if declared.get(name, int) in (int, float, Decimal)
+        }
+        own_names = {column.name for column in used.values()}
+        numbers = readings_with_separators(numeric, reader.delimiter, used=own_names)
+    dates = tuple(one.name for name, one in used.items() if name not in declared and one.holds_dates)
+    for column in columns.values():
+        signs = numbers.get(column.name) or reader
+        sample = column.fields
+        sample.decimal, sample.thousands = signs.decimal, signs.thousands
+        sample.nulls_gaps = column.name in dates
+        sample.is_whole = is_whole
+    return ColumnReadings(numbers, dates)
+
+
+# -- total rows -----------------------------------------------------------------------------------------
+#
+# Finds a last row of totals, which would double each sum.
+#
+# One sign proves nothing, since Total is also a company. So the row must show two of these:
+#
+# a label     such as "Total", which no other row has in that column
+# a blank     in a column that all other rows fill
+# a sum       one of its numbers is the sum of the others. If only the last rows of a large file are known,
+#             it is as large as all of theirs together
+#
+# Pure.
+
+Rows = Sequence[Mapping[str, str]]
+
+JUDGED_LAST_ROWS = 200
+# Without a label, fewer numbers than these add up to the last one by chance, as the ids 1, 2 and 3 do.
+MIN_UNLABELLED_PARTS = 5
+
+_LABEL = re.compile(
+    r"\W*((grand|overall) )?(totals?( g[eé]n[eé]ral| geral)?|totale|totaal|totalt|sum|summe|summa|suma"
+    r"|all|gesamt\w*|insgesamt|ergebnis|итого|всего|合计|总计|合計)\W*",
+    re.IGNORECASE,
+)
+_NO_NUMBER = re.compile(r"[^-\d.,]")
+
+
+class Totals:
+    """Collects what the last rows of some files show."""
+
+    def __init__(self) -> None:
+        self._found = ""
+        self._has_plain_file = False
+
+    def judge(self, file_name: str, rows: Rows, *, is_whole: bool) -> None:
+        """Look at a file's last rows, which with `is_whole` are all."""
+        if is_part(os.path.basename(file_name)) or not rows:
+            return
+        if not _ends_with_totals(rows, is_whole=is_whole):
+            self._has_plain_file = True
+        elif not self._found:
+            label = _label(rows)
+            row = f"its last row, {label!r}," if label else "its last row"
+            self._found = f"{shown(file_name)}: {row} seems to have the totals of the others"
+
+    def problem(self) -> str:
+        """Return the message of an error; "" if no file has totals."""
+        if not self._found:
+            return ""
+        drop = "pass footer_lines=1"
+        if self._has_plain_file:  # it would lose a row of data
+            drop = "read only the files with such a row with footer_lines=1, and add the others with union"
+        return f"{self._found}; to leave it out, {drop}; to keep it, pass footer_lines=0"
+
+
+def may_end_with_totals(last_rows: Rows) -> bool:
+    """Whether the file's other rows are worth reading."""
+    return bool(_label(last_rows)) or _has_blank(last_rows)
+
+
+def _ends_with_totals(rows: Rows, *, is_whole: bool) -> bool:
+    if len(rows) < 3 or not may_end_with_totals(rows):
+        return False
+    has_label = bool(_label(rows))
+    for *parts, total in _columns_of_numbers(rows):
+        if has_label and _has_blank(rows):
+            return True
+        if not has_label and sum(map(bool, parts)) < MIN_UNLABELLED_PARTS:
+            continue
+        if is_whole and isclose(fsum(parts), total, rel_tol=1e-3):  # totals are often rounded
+            return True
+        if not is_whole and abs(total) >= fsum(map(abs, parts)) > 0:
+            return True
+    return False
+
+
+def _label(rows: Rows) -> str:
+    for name, text in rows[-1].items():
+        if _LABEL.fullmatch(text) and all(row[name] != text for row in rows[:-1]):
+            return text
+    return ""
+
+
+def _has_blank(rows: Rows) -> bool:
+    blank = [name for name, text in rows[-1].items() if not text.strip()]
+    return any(all(row[name].strip() for row in rows[:-1]) for name in blank)
+
+
+def _columns_of_numbers(rows: Rows) -> Iterator[list[float]]:
+    """Yield each column that ends with a number other than 0, in each notation that fits it."""
+    for name in rows[-1]:
+        for decimal, thousands in ((".", ","), (",", ".")):
+            with suppress(ValueError):
+                if _number(rows[-1][name], decimal, thousands):
+                    yield [_number(row[name], decimal, thousands) for row in rows]
+
+
+def _number(text: str, decimal: str, thousands: str) -> float:
+    """Return 0 for a gap, and leave out a unit. Raises `ValueError`."""
+    if not any(map(str.isdigit, text)):
+        return 0.0
+    digits = _NO_NUMBER.sub("", text).rstrip("-")
+    plain = plain_number(digits, decimal, thousands)
+    if not looks_like_number(text) or (thousands in digits and plain == digits):
+        raise ValueError
+    return float(plain)
+
+
+# -- separators -----------------------------------------------------------------------------------------
+#
+# Which signs the numbers of a CSV file have between their digits, judged by a sample.
+#
+# A column has at most two readings: its decimal sign is the point or the comma, and any other sign groups
+# thousands. If exactly one fits all its fields, it is taken. Both fit `1,234` and `1.234`. Then the other
+# columns decide, if they agree.
+#
+# ======================  =================================  =====================================
+# nothing decides         the column                         because
+# ======================  =================================  =====================================
+# between commas          has a decimal point                a decimal comma would need quotes
+# 1,234                   stays text                         a sum or a comparison fails by itself
+# 1.234 among semicolons  is refused                         spreadsheets with decimal commas
+#                                                            write semicolons
+# 1.234 otherwise         has a decimal point
+# ======================  =================================  =====================================
+
+_SIGNS = frozenset(".,'\u2019 \xa0\u202f")
+
+
+class Reading(NamedTuple):
+    """A way to read all sampled fields of a column as numbers."""
+
+    decimal: str
+    thousands: str
+    kind: type
+
+
+def readings_with_separators(
+    columns: Mapping[str, FieldSample], delimiter: str, *, used: Collection[str]
+) -> dict[str, Reading]:
+    """Return the columns whose numbers have a decimal comma, or groups of digits.
+
+    Args:
+        columns: Those that the user has declared as text are not among them.
+        delimiter: It separates the file's fields.
+        used: Only these columns are read. The others may still decide.
+
+    Raises:
+        InputError: a point may be decimal, or group thousands.
+    """
+    numeric = {name: sample for name, sample in columns.items() if _may_have_separators(sample, delimiter)}
+    decimals = "." if delimiter == "," else ".,"
+    fitting = {name: _readings(sample, decimals) for name, sample in numeric.items()}
+    sure = {found[0].decimal for name, found in fitting.items() if _is_sure(found, numeric[name])}
+    may_group_by_points = bool(sure) or delimiter == ";"
+    chosen = {}
+    for name, found in fitting.items():
+        if name not in used:
+            continue
+        if reading := _decided(found, sure):
+            chosen[name] = reading
+        elif len(found) == 2 and may_group_by_points:
+            _refuse_points(name, numeric[name])
+    return {name: one for name, one in chosen.items() if one.thousands or one.decimal != "."}
+
+
+def _may_have_separators(sample: FieldSample, delimiter: str) -> bool:
+    if not sample.first or not all(map(looks_like_number, sample.first)):
+        return False
+    # Between commas, no column decides for another, and most have nothing to decide.
+    return delimiter != "," or sample.has_any(_SIGNS - {"."})
+
+
+def _decided(found: list[Reading], sure: set[str]) -> Reading | None:
+    """Choose among a column's readings, given the decimal signs that the file's columns show."""
+    if len(found) == 1 and (found[0].decimal == "." or "," in sure):
+        return found[0]
+    if len(found) == 2 and len(sure) == 1:
+        return next(one for one in found if one.decimal in sure)
+    return None
+
+
+def _refuse_points(name: str, sample: FieldSample) -> None:
+    """A column with commas needs no refusal, since it stays text."""
+    if example := next((text for text in sample.filled() if "." in text), None):
+        raise InputError(
+            f"{example!r} in column {name!r} is ambiguous; if its point is a decimal point, pass "
+            "decimal='.'; if it marks thousands, pass decimal=',' and thousands='.'"
+        )
+
+
+def _readings(sample: FieldSample, decimals: str) -> list[Reading]:
+    if sample.has(r"[+-]?0\d"):  # codes
+        return []
+    shapes = {shape.strip() for shape in sample.shapes}
+    signs = _SIGNS.intersection("".join(shapes))
+    if signs == {" "} and len(shapes) == 1:  # such as phone numbers
+        return []
+    if shapes == {"111.111.111.111"}:  # IP addresses
+        return []
+    found = []
+    for decimal in decimals if signs & {".", ","} else ".":
+        thousands = "".join(signs - {decimal})
+        if len(thousands) > 1 or (thousands and sample.has(rf"[+-]?0[{thousands}]")):
+            continue
+        kind = narrowest({type_of(shape, Notation(decimal, thousands)) for shape in shapes})
+        if kind in (int, float):
+            found.append(Reading(decimal, thousands, kind))
+    return found
+
+
+def _is_sure(found: list[Reading], sample: FieldSample) -> bool:
+    """Whether a column shows its file's decimal sign. 1.234.567 does not: it may be an id."""
+    if len(found) != 1:
+        return False
+    return sample.has_any("," if found[0].decimal == "," else ".,")

@@ -5,15 +5,16 @@ Shell: samples files, and runs jobs.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+import os
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache, partial
-from typing import Any
+from typing import Any, ClassVar
 
 from mapreduce.engines.kept.changed_rows import RowChange
 from mapreduce.errors import InputError
-from mapreduce.interfaces.datasets.sources.changed_values import EMPTY_ROW, LINE_END, findings_in, gap_in
+from mapreduce.interfaces.datasets.chains import Chain
 from mapreduce.interfaces.datasets.sources.sample_positions import needs_peers
 from mapreduce.interfaces.datasets.sources.sample_reading import (
     decoding_of,
@@ -21,10 +22,17 @@ from mapreduce.interfaces.datasets.sources.sample_reading import (
     good_and_bad,
     opened_batches,
     readable_files,
+    uncounted,
     untyped,
 )
 from mapreduce.interfaces.sessions.session import current_session
+from mapreduce.own_inputs import OwnInputs
+from mapreduce.plan import Split
+from mapreduce.planned import PlannedJob, PlannedStep
+from mapreduce.records.outputs.styles import is_part
 from mapreduce.records.readers import Csv, JsonLines, Parquet, Text
+from mapreduce.records.readers.batches import Batch, ListBatch
+from mapreduce.records.readers.dates import DATE_GAPS
 from mapreduce.records.readers.documents import SelectedJson
 from mapreduce.records.readers.folders import OF_DELTA
 from mapreduce.records.readers.lake_tables import with_partition_types
@@ -84,3 +92,85 @@ def _first_rows(reader: Csv, paths: tuple[str, ...]) -> list[Any]:
     if on_peers := tuple(filter(needs_peers, paths)):
         rows += first_rows_on_peers(session, on_peers, reader, may_skip=True)
     return rows
+
+
+# -- changed values -------------------------------------------------------------------------------------
+#
+# Searches a whole input for what a reader now gives in another form than 0.14 did.
+#
+# A sample would miss a rare empty row, gap or line end, so a job reads every file.
+
+EMPTY_ROW = "empty row"
+LINE_END = "line end of Windows"
+
+
+def gap_in(column: str) -> str:
+    """Return the finding for a word such as NA among the dates of a column."""
+    return f"gap in {column}"
+
+
+def findings_in(reader: Any, paths: Sequence[str]) -> set[str]:
+    """Return which of `EMPTY_ROW`, `LINE_END` and `gap_in` the files have."""
+    files = tuple(path for path in paths if path != "-")  # standard input can be read only once
+    if not files:
+        return set()
+    step = PlannedStep(
+        mapper=Chain(gives="located"),
+        reader=_Findings(reader, reader.encoding, reader.errors),
+        inputs=OwnInputs(paths=files, is_sample=True),
+    )
+    with current_session().run(PlannedJob(steps={"changes": step}), on_bad_record="fail") as result:
+        return {finding for _, finding in result}
+
+
+@dataclass(frozen=True, slots=True)
+class _Findings:
+    """A reader whose records are the findings in a split. A session may replace `encoding` and `errors`."""
+
+    reader: Any
+    encoding: str
+    errors: str
+
+    gives_pairs: ClassVar[bool] = False
+    batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
+
+    @property
+    def splittable(self) -> bool:
+        return bool(self._earlier().splittable)
+
+    def alignment_bytes(self, path: str) -> int:
+        return int(self._earlier().alignment_bytes(path))
+
+    def batches(self, split: Split, batch_bytes: int) -> Iterator[Batch]:
+        found: set[str] = set()
+        with uncounted(), suppress(InputError):  # the action reports it
+            for batch in self._earlier().batches(split, batch_bytes):
+                found.update(self._among(good_and_bad(batch)[0], split.name))
+        yield ListBatch(split.name, 0, sorted(found), lambda _: split.name)
+
+    def _earlier(self) -> Any:
+        """Return a reader that changes none of this."""
+        reader = replace(self.reader, encoding=self.encoding, errors=self.errors)
+        if isinstance(reader, Text):
+            return replace(reader, exact_line_ends=True)
+        if isinstance(reader, Csv):
+            return replace(untyped(reader), empty_rows=True)
+        return replace(reader, dates=())
+
+    def _among(self, records: list[Any], file_name: str) -> Iterator[str]:
+        if isinstance(self.reader, Text):
+            if any("\r\n" in record for record in records):
+                yield LINE_END
+            return
+        rows = [record for record in records if isinstance(record, dict)]
+        is_skipping = isinstance(self.reader, Csv) and not is_part(os.path.basename(file_name))
+        if is_skipping and any(len(row) > 1 and not any(row.values()) for row in rows):
+            yield EMPTY_ROW
+        words = DATE_GAPS.difference(self.reader.nulls)
+        for column in self.reader.dates:
+            if not words.isdisjoint(_texts(rows, column)):
+                yield gap_in(column)
+
+
+def _texts(rows: Iterable[dict[str, Any]], column: str) -> Iterator[str]:
+    return (value for row in rows if type(value := row.get(column)) is str)

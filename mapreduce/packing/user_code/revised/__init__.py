@@ -1,4 +1,4 @@
 """How a pool's worker takes the next program without losing what its initializer has set up.
 
-Begin with `updating`. The client's side is `mapreduce.extensions.calls.variable_versions`.
+Begin with `updating`. The client's side is `mapreduce.extensions.calls.programs`.
 """

@@ -15,7 +15,7 @@ gives it again. A library's other objects and temporary files belong to their pr
 own, and the user is warned. A generator may stay each worker's own too.
 
 A worker whose imports fail with the script's arguments repeats them without
-(`mapreduce.tasks.child.job_loading`). So a value that depends on the arguments counts as changed too.
+(`mapreduce.tasks.child.child_state`). So a value that depends on the arguments counts as changed too.
 
 The import protects the user's files (`mapreduce.packing.user_code.repeated_imports`).
 

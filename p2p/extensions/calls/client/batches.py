@@ -22,14 +22,21 @@ either      its site is lost                            over; the owner has `Sit
 
 from __future__ import annotations
 
-from collections import Counter
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+import re
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
 from time import monotonic
 from typing import TYPE_CHECKING, assert_never
+from weakref import WeakSet
+
+from xxhash import xxh3_128_hexdigest
 
 from mapreduce.engines.protocol.outcome import FailureKind
-from mapreduce.errors import JobError
+from mapreduce.errors import JobError, ShareFailed
+from mapreduce.extensions.calls.call_mapper import BROKEN, DOUBTFUL, MACHINE_ERROR, NOT_LOADED, OUT_OF_MEMORY
 from mapreduce.extensions.calls.direct.codec import BatchReader, pack_calls
 from mapreduce.extensions.calls.direct.sites import (
     Aborted,
@@ -43,21 +50,21 @@ from mapreduce.extensions.calls.direct.sites import (
     Lifetime,
     Logged,
     Notice,
+    Outcomes,
     Output,
     Refused,
     SiteLost,
 )
+from mapreduce.extensions.calls.pickle_pieces import BULK_BYTES, LARGE_BYTES, filled_in
+from mapreduce.packing.user_code.pickles import opened
 from mapreduce.system.difference_rule import catching
 from mapreduce.system.peer_names import name_of, named
+from mapreduce.system.plain_text import size_text
 from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.tasks.common.orders import CallReport, unpack_report
 from mapreduce.tasks.common.worker_numbers import ASK_FOR_NUMBER
-from p2p.extensions.calls.client.batch_files import BatchFiles
 from p2p.extensions.calls.client.call_log import CallLog, LoggedBatch
-from p2p.extensions.calls.client.doubts import with_doubt
-from p2p.extensions.calls.client.enclosures import Enclosures, with_enclosed
 from p2p.extensions.calls.client.links import Links
-from p2p.extensions.calls.client.repeats import Repeats
 from p2p.extensions.calls.client.supplies import Loan, Supplies
 from p2p.extensions.calls.peer.channel import MAX_TO_PEER_BYTES
 from p2p.messages import calls as q
@@ -67,7 +74,6 @@ if TYPE_CHECKING:
     from mapreduce.extensions.calls.direct.call_progress import Contents
     from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
     from mapreduce.extensions.calls.programs import Program
-
 
 MAX_LOSSES_IN_A_ROW = 5
 MAX_VALUES = 16_384  # the bound of `RunBatch.values`
@@ -382,3 +388,265 @@ def _excess_of(calls: list[Pickled], values: list[LargeValue]) -> str:
             f"and a ring takes at most {MAX_PIECES_BYTES >> 20} MiB"
         )
     return ""
+
+
+# -- batch files ----------------------------------------------------------------------------------------
+#
+# Connects an executor's batches with the files that they write into its shared folder.
+
+
+class BatchFiles:
+    """Tells an executor's shared folder which batches begin, finish or are interrupted.
+
+    Calls are compared by identity.
+    """
+
+    def __init__(self, lazy_share: LazyShare) -> None:
+        self._lazy_share = lazy_share
+        # The batches in which each unfinished call was. It is held, so that no other call gets its id.
+        self._interrupted: dict[int, tuple[object, set[int]]] = {}
+        self._retries: set[int] = set()
+
+    def begin(self, batch: int, calls: Sequence[object]) -> int:
+        """Note that a batch leaves. Return the generation that it needs, or 0 without a shared folder."""
+        share = self._lazy_share.share
+        if share is None:
+            return 0
+        if earlier := self._earlier_batches(calls):
+            self._retries.add(batch)
+            share.note_retry(batch, earlier)
+        return share.ticket.generation
+
+    def hand_over(self, batch: int, handover: Handover) -> int:
+        """Return the generation that the answer to a batch needs, or 0."""
+        share = self._lazy_share.share
+        if share is None or handover is Handover.NONE:
+            return 0
+        return share.hand_over(batch, is_held=handover is Handover.FILES)
+
+    def finish(self, calls: Sequence[object]) -> None:
+        """Note that calls have their outcomes."""
+        if self._interrupted:
+            for call in calls:
+                self._interrupted.pop(id(call), None)
+
+    def interrupt(self, batch: int, calls: Sequence[object], finished_calls: int) -> None:
+        """Note that a batch has ended after so many calls. The other `calls` may have written files."""
+        share = self._lazy_share.share
+        if share is not None:
+            share.note_interruption(batch, finished_calls)
+            for call in calls:
+                self._interrupted.setdefault(id(call), (call, set()))[1].add(batch)
+
+    def failure_of(self, batch: int) -> ShareFailed | None:
+        """Return an error if a file that the batch may have written was not stored, or is in doubt."""
+        if batch in self._retries and self._lazy_share.share is not None:
+            self._lazy_share.share.check_retries(batch)
+        return self._lazy_share.failures.of_batch(batch)
+
+    def failure_of_returned(self, batch: int, calls: Sequence[object]) -> ShareFailed | None:
+        """Return an error if the calls of a batch that has come back must not run again.
+
+        A peer reports a failed read on another channel, so the report may name an earlier batch of theirs.
+        """
+        batches = [batch, *self._earlier_batches(calls)]
+        return next(filter(None, map(self._lazy_share.failures.of_batch, batches)), None)
+
+    def _earlier_batches(self, calls: Sequence[object]) -> set[int]:
+        repeated = [self._interrupted[id(call)][1] for call in calls if id(call) in self._interrupted]
+        return set[int]().union(*repeated)
+
+
+# -- doubts ---------------------------------------------------------------------------------------------
+#
+# Decides whether a failed call should be retried on another peer.
+#
+# A call that has run out of memory is repeated only where it gets more, so on equal peers it runs once. One
+# whose initializer or arguments have failed to load has not run, so any other peer may try. So may any after
+# one of the `mapreduce.tasks.attempts.machine_errors`.
+
+_FAILED_STEP = {BROKEN: "its initializer", NOT_LOADED: "loading it", MACHINE_ERROR: "it"}
+_OUR_CLASS = re.compile(r"^mapreduce\.[\w.]+: ")  # its message says all
+
+
+def with_doubt(events: list[Event], site: int, host: str, limits_bytes: Mapping[int, int]) -> list[Event]:
+    """Return the events of a batch's last report, ending with `Doubted` if its last outcome is in doubt.
+
+    Args:
+        site, host: The batch has run there.
+        limits_bytes: It has the memory of a worker, for each site.
+    """
+    last = events[0]
+    if not isinstance(last, Outcomes) or last.outcomes[-1].kind not in DOUBTFUL:
+        return events
+    *certain, outcome = last.outcomes
+    if outcome.kind == OUT_OF_MEMORY:
+        limit_bytes = limits_bytes.get(site, 0)
+        no_better = frozenset(other for other in limits_bytes if limits_bytes[other] <= limit_bytes)
+        reason = f"it raised MemoryError on peer {host}, whose limit is {size_text(limit_bytes)} (--memory)"
+    else:
+        no_better = frozenset({site})
+        _, traceback = opened(outcome.value)
+        error = _OUR_CLASS.sub("", traceback.rstrip().splitlines()[-1])
+        reason = f"{_FAILED_STEP[outcome.kind]} failed on peer {host}: {error}"
+    if no_better.issuperset(limits_bytes):
+        return events
+    doubt = Doubted(last.batch, last.first_index + len(certain), outcome, reason, no_better)
+    others = [event for event in events[1:] if not isinstance(event, Ended)]
+    return [replace(last, outcomes=certain), *others, doubt]
+
+
+# -- enclosures -----------------------------------------------------------------------------------------
+#
+# Chooses the large arguments that travel inside their batch, and so reach only the peer that needs them.
+#
+# Any other value is stored on the ring (`p2p.extensions.calls.client.supplies`), with replicas and for later
+# runs. That costs the peers more, and pays only if the value is used again. The next call may not be
+# submitted yet, so enclosing a value is a guess. Three rules limit the price of a wrong one:
+#
+# - An executor's first values are stored. What all its calls share is usually among them.
+# - A value is enclosed once. If it comes again, also for a retry, it is stored.
+# - Enclosing stops once too many values have come again in other calls.
+#
+# Client, peer and worker hold enclosed values in memory, so whatever exceeds a limit on size is stored too.
+
+FIRST_STORED = 8
+MAX_REPEATED_SHARE = 0.25
+MAX_VALUE_BYTES = 4 << 20
+MAX_BATCH_BYTES = 32 << 20
+MAX_UNFINISHED_BYTES = 256 << 20
+WORKER_MEMORY_SHARE = 1 / 32  # a worker holds several copies of its batch
+MAX_REMEMBERED = 65_536  # beyond this, the oldest value counts as new
+
+
+class Enclosures:
+    """Chooses which large values the batches of one executor enclose."""
+
+    def __init__(self) -> None:
+        self._was_enclosed: OrderedDict[str, bool] = OrderedDict()  # by digest, when it was last sent
+        self._enclosed: WeakSet[LargeValue] = WeakSet()
+        self._enclosed_count = 0
+        self._repeated_count = 0
+        self._unfinished_bytes = 0
+
+    def choose(self, calls: Sequence[Pickled], worker_bytes: int) -> list[LargeValue]:
+        """Return what a batch encloses. `worker_bytes` is its worker's memory limit, or 0."""
+        values = [value for call in calls for value in call.large if not self._is_retried(value)]
+        if not values:
+            return []
+        room_bytes = min(MAX_BATCH_BYTES, MAX_UNFINISHED_BYTES - self._unfinished_bytes)
+        if worker_bytes:
+            room_bytes = min(room_bytes, int(worker_bytes * WORKER_MEMORY_SHARE))
+        room_bytes -= sum(call.size_bytes for call in calls)
+        chosen = []
+        for value in values:
+            is_enclosed = self._seems_used_once(value) and value.size_bytes <= min(
+                room_bytes, MAX_VALUE_BYTES
+            )
+            self._remember(value.digest, is_enclosed=is_enclosed)
+            if is_enclosed:
+                chosen.append(value)
+                self._enclosed.add(value)
+                room_bytes -= value.size_bytes
+                self._unfinished_bytes += value.size_bytes
+        return chosen
+
+    def release(self, values: Sequence[LargeValue]) -> None:
+        """Note that the batch which has enclosed these is over."""
+        self._unfinished_bytes -= sum(value.size_bytes for value in values)
+
+    def _is_retried(self, value: LargeValue) -> bool:
+        """Whether its only call is sent again, which says nothing about later values."""
+        return value.uses == 1 and value in self._enclosed
+
+    def _seems_used_once(self, value: LargeValue) -> bool:
+        if len(self._was_enclosed) < FIRST_STORED or value.digest in self._was_enclosed:
+            return False
+        has_guessed_well = self._repeated_count <= self._enclosed_count * MAX_REPEATED_SHARE
+        return has_guessed_well and value.uses == 1
+
+    def _remember(self, digest: str, *, is_enclosed: bool) -> None:
+        if self._was_enclosed.pop(digest, False):
+            self._repeated_count += 1
+        if is_enclosed:
+            self._enclosed_count += 1
+        self._was_enclosed[digest] = is_enclosed
+        if len(self._was_enclosed) > MAX_REMEMBERED:
+            self._was_enclosed.popitem(last=False)
+
+
+def with_enclosed(calls: list[Pickled], values: Sequence[LargeValue]) -> list[Pickled]:
+    """Return calls whose pieces hold the bytes of these values instead of their digests."""
+    if not values:
+        return calls
+    contents = {value.digest: Path(value.path).read_bytes() for value in values}
+    return [call._replace(pieces=filled_in(call.pieces, contents)) for call in calls]
+
+
+# -- repeats --------------------------------------------------------------------------------------------
+#
+# Stores the pieces of calls that are too small for a large value, but travel with batch after batch.
+#
+# Storing a value costs round trips and files, so it does not pay for a piece that comes only a few times. A
+# piece therefore travels inside batches, once in each, until its copies add up to `LARGE_BYTES`. From then on
+# it is a large value (`p2p.extensions.calls.client.supplies`).
+
+MAX_COUNTED = 4096
+MAX_STORED = 256  # beyond this, the one that was unused for longest is dropped
+FILE_READ_BYTES = 128  # a worker opens a stored piece for each call, which is worth so many bytes of a link
+
+
+class Repeats:
+    """The pieces that one executor has sent more than once."""
+
+    def __init__(self, store: LargeValues) -> None:
+        self._store = store
+        self._sent_bytes: OrderedDict[str, int] = OrderedDict()  # by digest
+        self._stored: OrderedDict[str, LargeValue] = OrderedDict()
+
+    def shortened(self, calls: list[Pickled]) -> tuple[list[Pickled], list[LargeValue]]:
+        """Return the calls of a batch with digests in place of stored pieces, and the values of those.
+
+        Equal pieces that remain become one object, which the batch's pickle holds once.
+        """
+        uses = Counter(
+            piece
+            for call in calls
+            if call.size_bytes >= BULK_BYTES
+            for piece in call.pieces
+            if len(piece) >= BULK_BYTES
+        )
+        if not uses:
+            return calls, []
+        replacements: dict[bytes | str, bytes | str] = {}
+        values = []
+        for piece, count in uses.items():
+            assert isinstance(piece, bytes), "a digest is short"
+            value = self._stored_value(piece, len(piece) - count * FILE_READ_BYTES)
+            replacements[piece] = piece if value is None else value.digest
+            if value is not None:
+                values.append(value)
+        shortened = [
+            call._replace(pieces=tuple([replacements.get(piece, piece) for piece in call.pieces]))
+            for call in calls
+        ]
+        return shortened, values
+
+    def _stored_value(self, piece: bytes, saved_bytes: int) -> LargeValue | None:
+        if saved_bytes <= 0:
+            return None
+        digest = xxh3_128_hexdigest(piece)
+        if digest in self._stored:
+            self._stored.move_to_end(digest)
+            return self._stored[digest]
+        sent_bytes = self._sent_bytes.pop(digest, 0) + len(piece)
+        if sent_bytes > LARGE_BYTES:
+            with suppress(OSError):  # with a full disk it stays in its batches
+                self._stored[digest] = self._store.add(memoryview(piece), lingers=False)
+                if len(self._stored) > MAX_STORED:
+                    self._stored.popitem(last=False)
+                return self._stored[digest]
+        self._sent_bytes[digest] = sent_bytes
+        if len(self._sent_bytes) > MAX_COUNTED:
+            self._sent_bytes.popitem(last=False)
+        return None

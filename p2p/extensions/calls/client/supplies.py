@@ -35,7 +35,7 @@ class CarrierJob(NamedTuple):
 
 
 class Errands(Protocol):
-    """The blocking work of bringing and removing supplies; see `p2p.extensions.calls.client.courier`."""
+    """The blocking work of bringing and removing supplies; see `p2p.extensions.calls.client.ring_sites`."""
 
     def submit(self, program: Program) -> Future[CarrierJob]:
         """Submit a program's carrier."""

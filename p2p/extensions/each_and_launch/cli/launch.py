@@ -13,12 +13,12 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
 from mapreduce.engines.protocol.outcome import JobStatus
-from mapreduce.errors import UsageError
+from mapreduce.errors import InputError, UsageError
 from mapreduce.extensions.each_and_launch.command_rows import is_below, path_for
 from mapreduce.extensions.each_and_launch.launch import Script
 from mapreduce.extensions.each_and_launch.mentions import module_folders, paths_in
@@ -30,7 +30,7 @@ from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs.bundling import bundle, keys_of_script
 from mapreduce.packing.specs.given_records import Records
 from mapreduce.packing.specs.held_back import listing_of
-from mapreduce.packing.specs.spec import MAX_TTL_S
+from mapreduce.packing.specs.spec import MAX_SIDE_FILES, MAX_TTL_S
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.environment import of_file, variables_of
@@ -40,10 +40,17 @@ from mapreduce.planned import PlannedStep
 from mapreduce.reports.report.script_output import ScriptOutput
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.exclusions import Exclusions, without_excluded
-from mapreduce.system.key_files import warn_of_key_files
+from mapreduce.system.key_files import is_key_file, warn_of_key_files
 from mapreduce.system.own_secrets import own_secrets
 from mapreduce.system.plain_text import plain, some_of
-from mapreduce.system.sharing.paths import SharedPaths, configured_names, configured_paths, shared_paths
+from mapreduce.system.sharing.paths import (
+    SharedPaths,
+    configured_names,
+    configured_paths,
+    outermost,
+    shared_paths,
+)
+from mapreduce.system.sharing.patterns import up_to_hidden
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing.decoys import as_side_files
 from p2p.cli.jobs.following import FollowOptions
@@ -62,9 +69,10 @@ from p2p.errors import PeerError
 from p2p.extensions.each_and_launch.cli.detached_result import deliver_detached
 from p2p.extensions.each_and_launch.cli.launch_files import deliver_partial, write_files
 from p2p.extensions.each_and_launch.client.fetching import await_last_save, remove_saved
-from p2p.extensions.each_and_launch.client.matching import matches_of
 from p2p.extensions.each_and_launch.client.saver import Saver
+from p2p.extensions.shares.client.manifest import Manifest
 from p2p.messages.roles import Role
+from p2p.messages.shares import EntryKind
 from p2p.transport.keys import Token
 
 _BORROWED = (
@@ -330,3 +338,57 @@ def _remove_kept(client: JobClient, job: str) -> None:
 
 
 launch.params[-1:-1] = (one for one in submit.params if one.name in _BORROWED)  # before --traceback
+
+
+# -- matching -------------------------------------------------------------------------------------------
+#
+# Turns `.` and the patterns of `launch --share` into inputs, by the rules of a pool's share.
+
+
+class Matches(NamedTuple):
+    """The paths that the shares of a launch match.
+
+    `inputs` are files, and folders that travel whole. `folders` must exist, even if they are empty.
+    `keys` are the key files that these folders lack.
+    """
+
+    inputs: tuple[str, ...]
+    folders: tuple[str, ...]
+    keys: tuple[str, ...] = ()
+
+
+def matches_of(shared: SharedPaths) -> Matches:
+    """Return what the patterns take in the current directory, apart from the named paths.
+
+    Raises:
+        UsageError: a link leads out of the shared paths, or a launch cannot name so many inputs.
+    """
+    if not shared.patterns:
+        return Matches((), ())
+    manifest = Manifest(shared, lambda _kind, text: warn(text))
+    try:
+        manifest.notice()
+        kinds = {path: entry.kind for path, entry in manifest.look().items() if not shared.names(path)}
+    except (InputError, OSError) as error:
+        raise UsageError(f"cannot send the shared paths: {error}") from None
+    finally:
+        manifest.close()
+    folders = sorted(path for path, kind in kinds.items() if kind is EntryKind.FOLDER)
+    whole = {path for path, kind in kinds.items() if kind is not EntryKind.ABSENT and os.path.isfile(path)}
+    # The copy of a folder would have what the patterns leave out of it.
+    if links := sorted(path for path, kind in kinds.items() if kind is EntryKind.LINK and path not in whole):
+        warn(f"links that lead to no file are sent only if --input names them: {plain(some_of(links, 5))}")
+    left_out = set(os.listdir()) - whole
+    for folder in reversed(folders):  # after those in it
+        content = [os.path.join(folder, name) for name in os.listdir(folder)]
+        left_out.update(path for path in content if path not in whole)
+        if content and whole.issuperset(content):
+            whole.add(folder)
+    inputs = outermost(whole)
+    if len(inputs) >= MAX_SIDE_FILES:
+        raise UsageError(
+            f"launch cannot send {len(inputs):,} separate files: name their folders with --share, or use "
+            "ringreduce python --detach"
+        )
+    keys = (path for path in left_out if not up_to_hidden(path) and is_key_file(path))
+    return Matches(inputs, tuple(folders), tuple(sorted(keys)))

@@ -10,18 +10,22 @@ import os
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from queue import SimpleQueue
 from typing import Protocol
+
+from msgspec.msgpack import Decoder
 
 from mapreduce.extensions.calls.direct.sites import Event, Notice, SiteLost, SiteReady
 from mapreduce.system.resting_threads import RestingThread
 from p2p.client.contact import Addresses
 from p2p.client.releases import require_this_release
-from p2p.extensions.calls.peer.channel import KEEP_ALIVE_S
-from p2p.extensions.shares.client.connection import FolderConnection, FolderLinks
-from p2p.messages.shares import FileData, FromFolder, ToFolder
+from p2p.extensions.calls.client.connection import LinkConnection
+from p2p.extensions.calls.client.links import PeerLinks
+from p2p.extensions.calls.peer.channel import KEEP_ALIVE_S, Channel
+from p2p.messages.calls import ChannelClosed, Packet
+from p2p.messages.shares import MAX_MESSAGE_BYTES, FileData, FromFolder, ShareClosed, SharePacket, ToFolder
 from p2p.transport.keys import KeySet
 
 OUTAGE_S = 10.0
@@ -158,3 +162,41 @@ class ShareExchange:
             with self._dequeued:
                 self._queued_bytes -= size_bytes
                 self._dequeued.notify()
+
+
+# -- connection -----------------------------------------------------------------------------------------
+#
+# The channels of a shared folder.
+#
+# They are opened and given up by the rules of `p2p.extensions.calls.client.links`.
+
+
+class FolderLinks(PeerLinks[ToFolder, FromFolder]):
+    """The links of one shared folder to the peers. A link has one slot while its peer answers."""
+
+    def _new_end(self, site: int, now: float) -> Channel[ToFolder, FromFolder]:
+        return Channel(site, Decoder(FromFolder), MAX_MESSAGE_BYTES, now)
+
+    def _slots_after(self, messages: Sequence[FromFolder], slots: int) -> int:  # noqa: ARG002
+        return 1
+
+
+class FolderConnection(LinkConnection[ToFolder, FromFolder]):
+    """The connection of a shared folder. Its frames are wrapped, so that peers can tell them from calls."""
+
+    topics = frozenset({"shares"})
+
+    def keep_alive(self) -> None:
+        """Transmit without receiving. Each peer then stops after one window of bytes."""
+        self._flush(time.monotonic())
+
+    def _transmit(self, address: str, frame: object) -> None:
+        if isinstance(frame, Packet):
+            frame = SharePacket(frame)
+        elif isinstance(frame, ChannelClosed):
+            frame = ShareClosed(frame)
+        super()._transmit(address, frame)
+
+    def _frames(self) -> Iterator[tuple[str, object]]:
+        for address, frame in super()._frames():
+            yield address, frame.frame if isinstance(frame, SharePacket | ShareClosed) else frame

@@ -38,7 +38,7 @@ new file that may as well be the work of a finished call beside it can only be p
 A path's history is short, and ends where the script has changed the path. Older versions on which the path is
 still built are *buried*: they cannot be taken back, but a retry is still compared with them.
 
-Lines that calls have only appended are merged instead (`p2p.extensions.shares.client.appends`).
+Lines that calls have only appended are merged instead (`p2p.extensions.shares.client.arriving_files`).
 
 Pure: states and attempts go in, verdicts come out.
 """
@@ -76,7 +76,7 @@ class Version:
         uses_base, is_edit, base_mode: See `p2p.messages.shares.Origin`.
         round: The version arrived in this `Ledger.round`. After that round, other peers may have it.
         appended_at: It is the size of the base, if the version is a merged tail.
-        goes_along: No peer has had its base or state; see `p2p.extensions.shares.client.hidden`.
+        goes_along: No peer has had its base or state; see `p2p.extensions.shares.client.harvests`.
     """
 
     base: str

@@ -36,27 +36,32 @@ import os
 import threading
 import time
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import CancelledError
 from contextlib import ExitStack
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
+from itertools import takewhile
 from typing import TYPE_CHECKING
+
+from msgspec import structs
 
 from mapreduce.errors import InputError, ShareFailed
 from mapreduce.interfaces.sessions.job_ownership import cancelled_on_termination
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.locks import program_waits
-from mapreduce.system.next_command import advised_by, advising
+from mapreduce.system.next_command import Options, advised_by, advising
 from mapreduce.system.peer_names import named
 from mapreduce.system.plain_text import size_text, some_of
 from mapreduce.system.resting_threads import RestingThread
 from mapreduce.system.sharing.lazy_share import Progress, ShareTicket
 from mapreduce.system.sharing.missed_files import made_by_peers
-from mapreduce.system.sharing.paths import SharedPaths
+from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to, with_parents
+from mapreduce.system.sharing.readonly_paths import how_to_read
 from mapreduce.system.sharing.share_errors import Failures
 from membership.view import Status
-from p2p.client.blobs.planning import Blob
+from p2p.client.blobs.planning import BALE_BYTES, Blob, bale_of
 from p2p.client.contact import Addresses
 from p2p.client.trash.pool_trash import Trash
 from p2p.client.trash.takeover import take_over
@@ -65,20 +70,18 @@ from p2p.errors import BlocksVanished, NoPeerReached, PeerError, RingFull
 from p2p.extensions.calls.peer.obstacles import sendable
 from p2p.extensions.shares.client.adoptions import Adoptions
 from p2p.extensions.shares.client.arrivals import Destination
+from p2p.extensions.shares.client.attempts import has_no_outcome
 from p2p.extensions.shares.client.exchange import ShareExchange
 from p2p.extensions.shares.client.folders import Folders, FolderSnapshot
-from p2p.extensions.shares.client.kept_files import without_kept
-from p2p.extensions.shares.client.large_share import remedy_for_size, warning_of_size
-from p2p.extensions.shares.client.leaving import LastRollback, LostCalls
-from p2p.extensions.shares.client.ledger import Ledger
+from p2p.extensions.shares.client.ledger import Ledger, Version
 from p2p.extensions.shares.client.manifest import Delta, Manifest
 from p2p.extensions.shares.client.rollback import Rollback
-from p2p.messages.shares import FOLDER, Entry
+from p2p.messages.shares import ABSENT, EMPTY, FOLDER, Author, Entry
+from p2p.messages.stock import unconfirmed
 from p2p.transport.keys import KeySet
 
 if TYPE_CHECKING:
     from p2p.extensions.shares.client.readonly.readers import Readers
-
 
 RETRIES = 4  # of a generation whose files change, or whose peers are lost, while it is sent
 # A busy pool's results and their readers keep changing files. No call is added meanwhile, so that ends.
@@ -517,3 +520,181 @@ class RingShare:
         if kind not in self._warned:
             self._warned.add(kind)
             self._tell(f"warning: {named(text)}")
+
+
+# -- large share ----------------------------------------------------------------------------------------
+#
+# Advises `readonly` where shared paths are large, or do not fit.
+
+LARGE_BYTES = 1 << 30
+FILE_BYTES = 10 << 10  # copying a file takes about as long as so many bytes more
+_GAIN = "so that only what they read is sent"
+
+
+def warning_of_size(shared: SharedPaths, delta: Delta) -> str:
+    """Return what to say before the blobs of a generation are sent; "" unless that takes long."""
+    blobs = {str(blob.path) for blob in delta.blobs}
+    entries = {path: entry for path, entry in delta.entries.items() if entry.blob in blobs}
+    if _weight(entries.values()) < LARGE_BYTES:
+        return ""
+    size = size_text(sum(entry.size_bytes for entry in entries.values()))
+    finding = f"every peer gets {size} in {len(entries):,} shared files before the first call"
+    remedy, _ = remedy_for_size(shared, entries)
+    return f"{finding}; {remedy}"
+
+
+def remedy_for_size(
+    shared: SharedPaths, entries: Mapping[str, Entry], written: Collection[str] = ()
+) -> tuple[str, Options]:
+    """Return advice for the largest path, in words and as options: `readonly`, unless it was `written`."""
+    named = set(shared.paths)
+    weights: Counter[str] = Counter()
+    tops: dict[str, str] = {}  # by folder
+    for path, entry in entries.items():
+        folder = "" if path in named else os.path.dirname(path)
+        top = tops.get(folder) or _top_of(path, named, shared.bases)
+        if folder and top != path:
+            tops[folder] = top
+        weights[top] += _weight([entry])
+    if not weights:
+        return f"name what calls only read with --readonly or readonly=[…], {_GAIN}", Options()
+    ((heaviest, _),) = weights.most_common(1)
+    largest = shared.shown(heaviest)
+    if any(is_below(path, heaviest) for path in written):
+        advice = "do a part of the work in each run, and share only the folder of that part"
+        return f"calls have written {largest}, and all peers get that too: {advice}", Options()
+    options = Options(readonly=(largest,))
+    return f"if calls only read {largest}, {how_to_read(options.readonly)} instead, {_GAIN}", options
+
+
+def _weight(entries: Collection[Entry]) -> int:
+    return sum(entry.size_bytes for entry in entries) + FILE_BYTES * len(entries)
+
+
+def _top_of(path: str, named: set[str], bases: Collection[str]) -> str:
+    """Return the named path that holds a path, or else its topmost folder in that of a pattern."""
+    for parent in with_parents(path):
+        if parent in named:
+            return parent
+    for base in sorted(bases, reverse=True):
+        if rest := relative_to(path, base):
+            return os.path.join(base, rest.partition(os.sep)[0])
+    return path
+
+
+# -- kept files -----------------------------------------------------------------------------------------
+#
+# Leaves out of an upload what the peers have cached from an earlier run.
+#
+# An edit changes the whole bale of a small file, while cached folders need only the files of its bucket
+# (`p2p.messages.stock`). So these get a bale of their own, unless that would be larger than the usual one.
+# The other entries then name a bale that the ring lacks. A peer that joins later reports that, and gets it.
+
+
+def without_kept(delta: Delta, confirmed: dict[int, bytes]) -> Delta:
+    """Return the same changes with only the blobs that a folder needs, given the buckets of each."""
+    if not confirmed or not all(confirmed.values()):
+        return delta
+    everywhere = set.intersection(*map(set, confirmed.values()))
+    needed = unconfirmed(delta.entries.values(), everywhere)
+    names = {entry.blob for entry in needed}
+    blobs = [blob for blob in delta.blobs if str(blob.path) in names]
+    bales = [blob for blob in blobs if len(blob.members) > 1]
+    bale = bale_of(bales, {entry.digest for entry in needed})
+    if not 0 < bale.path.size_bytes <= BALE_BYTES:
+        return replace(delta, blobs=blobs)
+    name = str(bale.path)
+    offsets = {extent.digest: extent.offset for extent in bale.extents()}
+    moved = {
+        path: structs.replace(entry, blob=name, offset=offsets[entry.digest])
+        for path, entry in delta.entries.items()
+        if entry.blob and entry.digest in offsets
+    }
+    single_files = [blob for blob in blobs if len(blob.members) == 1]
+    return replace(delta, entries=delta.entries | moved, blobs=[bale, *single_files])
+
+
+# -- leaving --------------------------------------------------------------------------------------------
+#
+# Takes back what the unfinished calls of a pool have changed, when the pool leaves the ring.
+#
+# They run again, here or in the next run, and no ledger checks what they make of their earlier files. So a
+# change that may be theirs must be surely theirs, and the latest of its path. Otherwise the path is
+# *doubtful*. `mapreduce.extensions.stand_in.fallback_rule` has the whole argument.
+#
+# Two changes do no harm: one that finished work has replaced without reading it, and a folder that finished
+# work may have made as well.
+
+
+class LostCalls:
+    """The calls without an outcome. `finished_calls` says how many of each batch have one.
+
+    Args:
+        needs_claims: Workers hold files of finished calls, whose content may arrive with any later batch.
+    """
+
+    def __init__(self, finished_calls: Mapping[int, int], *, needs_claims: bool = False) -> None:
+        self._needs_claims = needs_claims
+        self.batches = finished_calls.keys()
+        self._finished_calls = finished_calls
+        self._is_surely_lost = partial(has_no_outcome, finished_calls=finished_calls)
+
+    def doubtful_paths(self, ledger: Ledger) -> Iterator[str]:
+        """Yield the paths that can neither stay nor be taken back."""
+        for path in sorted(ledger.paths()):
+            history = ledger.history(path)
+            lost_count = len(list(takewhile(self.have_made, reversed(history))))
+            for version in reversed(history[: len(history) - lost_count]):
+                if not self._has_no_content(version) and self._may_include(version.authors):
+                    yield path
+                if not version.uses_base:
+                    break
+        yield from (path for path, one in ledger.buried(self.batches) if self._may_include(one.authors))
+        for path, authors in ledger.passed_on:
+            if self._may_include(authors) and not all(map(self._is_surely_lost, authors)):
+                yield path
+
+    def have_made(self, version: Version) -> bool:
+        """Return whether all possible authors of a version are lost."""
+        if self._needs_claims and not version.is_claimed and not self._has_no_content(version):
+            return False
+        return bool(version.authors) and all(map(self._is_surely_lost, version.authors))
+
+    def _has_no_content(self, version: Version) -> bool:
+        """Whether it is a folder, or a file that a new worker may have opened for later."""
+        is_begun = self._needs_claims and (version.base, version.state) == (ABSENT, EMPTY)
+        return version.state == FOLDER or (is_begun and not version.is_claimed)
+
+    def _may_include(self, authors: Collection[Author]) -> bool:
+        return any(
+            self._is_surely_lost(one) or (one.call is None and one.writer.batch in self._finished_calls)
+            for one in authors
+        )
+
+
+class LastRollback(Rollback):
+    """A `Rollback` after which no peer works. So no import or retry there relies on what it removes."""
+
+    def __init__(self, destination: Destination, lost: LostCalls) -> None:
+        super().__init__(destination, lost.batches, ())
+        self._lost = lost
+        self._doubtful: set[str] = set()
+
+    def run(self) -> set[str]:
+        """See `Rollback.run`. One failure names every doubtful path, since the next run may trust any."""
+        with self._destination.lock:
+            self._doubtful.update(self._lost.doubtful_paths(self._ledger))
+        changed = super().run()
+        if self._doubtful:
+            paths = ", ".join(map(self._destination.shared.shown, sorted(self._doubtful)))
+            self._destination.failures.add(
+                "unfinished calls may have made changes that cannot be taken back; "
+                f"before the next run, check {paths}"
+            )
+        return changed
+
+    def _fail(self, path: str, reason: str) -> None:  # noqa: ARG002  # it overrides
+        self._doubtful.add(path)
+
+    def _is_lost(self, version: Version) -> bool:
+        return self._lost.have_made(version)

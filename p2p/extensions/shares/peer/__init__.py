@@ -3,8 +3,8 @@
 Begin with `folder`; `gate` argues that no result arrives before its files. The client's side is
 `p2p.extensions.shares.client`.
 
-- What calls have changed: `tree`, `harvests`, and for special cases `moves` and `appends`.
-- Files under a lock: `handovers`. A cleaner that deletes old files: `canary`.
+- What calls have changed: `tree`, `harvests`, and for special cases `appends`.
+- Files under a lock: `work`. A cleaner that deletes old files: `canary`.
 - The client's absolute paths: `places` prepares the host, and each worker mounts its folder
   (`mapreduce.system.sharing.same_path`).
 - A host that allows no mount: `host_links` makes links, which `mapreduce.system.sharing.linked_paths` hides

@@ -2,7 +2,8 @@
 
 Theory
 ------
-`p2p.extensions.shares.client.appends` argues why a merge is safe. It relies on this peer for three things.
+`p2p.extensions.shares.client.arriving_files` argues why a merge is safe. It relies on this peer for three
+things.
 
 *A tail does not depend on the file.* Python has opened the file only to append, it begins with its version,
 and the new bytes end a line. Nobody has read it or asked for a position in it. Any other change travels as a

@@ -19,7 +19,7 @@ Without access times or without inotify, the first or second row always applies.
 
 An update may replace a version while attempts run. One of them may have read the old version, and write after
 the update. Its change then names the *old* state as its base, so the client sees the conflict. That ends
-when the attempt is handed a lock (`p2p.extensions.shares.peer.handovers`).
+when the attempt is handed a lock (`p2p.extensions.shares.peer.work`).
 
 This module reads files.
 """

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.kept import cache_use
+from mapreduce.engines.kept import cached_runs
 from mapreduce.engines.kept.earlier_reads import earlier_state_of_file
 from mapreduce.tasks.caching import read_watch
 from mapreduce.tasks.caching.local_caches import LocalCaches
@@ -27,7 +27,7 @@ MANY = range(3)
 @pytest.fixture(autouse=True)
 def _in_own_directory_with_a_low_guard(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(cache_use, "MANY_RESULTS", len(MANY) - 1)
+    monkeypatch.setattr(cached_runs, "MANY_RESULTS", len(MANY) - 1)
 
 
 def ask(row):
@@ -117,7 +117,7 @@ def test_a_look_at_a_few_rows_goes_on_and_does_not_end_the_guard():
 
 def test_a_terminal_counts_down_instead_unless_the_change_is_agreed(monkeypatch):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
-    monkeypatch.setattr(cache_use.time, "sleep", lambda _: None)
+    monkeypatch.setattr(cached_runs.time, "sleep", lambda _: None)
     runs = run("a", MANY), run("b", MANY), run("c", MANY, on_change={"prompts": "redo"})
     assert ["the calls begin" in str(one.events) for one in runs] == [False, True, False]
 

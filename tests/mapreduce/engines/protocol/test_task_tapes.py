@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from mapreduce.engines.protocol.task_tapes import TaskTapes
+from mapreduce.engines.protocol.divisions import TaskTapes
 from mapreduce.fragments import TapeExtent
 
 ROWS = 60

@@ -13,7 +13,7 @@ import pytest
 from mapreduce import Job
 from mapreduce.errors import TaskFailed, UsageError
 from mapreduce.examples.wordcount import job as wordcount
-from mapreduce.extensions.backends import backend, cluster_worker, output_routes, worker_state
+from mapreduce.extensions.backends import backend, cluster_executor, cluster_worker, worker_state
 from mapreduce.extensions.backends.store import Store, UrlStore
 from mapreduce.records.outputs import finishing
 from mapreduce.records.outputs.styles import Dialect
@@ -105,7 +105,7 @@ def test_files_by_key_and_in_folders_take_no_detour_to_a_url(
 def test_workers_upload_if_it_is_unknown_whether_tasks_can(
     place: Place, threads: Threads, output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(output_routes, "is_shared_url", bool)
+    monkeypatch.setattr(cluster_executor, "is_shared_url", bool)
     monkeypatch.setattr(cluster_worker, "probe_in_task", lambda _: None)
     written = write(wordcount, place, output, "a", on=threads, env={"NAME": "value"})
     assert (written["part-00000"], place.messages) == (b"a\t1\n", [])

@@ -24,7 +24,7 @@ from mapreduce.extensions.backends import (
     remote_calls,
     worker_state,
 )
-from mapreduce.extensions.backends.install_hint import install_hint
+from mapreduce.extensions.backends.remote_calls import install_hint
 from mapreduce.extensions.backends.store import Store
 from mapreduce.packing.user_code.pickles import opened
 from membership.features import RELEASE

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mapreduce import Job, identity
-from mapreduce.extensions.backends import merge_step
+from mapreduce.extensions.backends import cluster_executor
 from tools.checks.engines.large_plan import simulate
 
 
@@ -17,7 +17,7 @@ from tools.checks.engines.large_plan import simulate
 def test_one_line_names_the_setting_if_default_partitions_leave_most_cores_idle(
     monkeypatch: pytest.MonkeyPatch, cores: int, settings: dict[str, object], warnings: int
 ) -> None:
-    monkeypatch.setattr(merge_step, "MAX_HELD_RUNS", 0)
+    monkeypatch.setattr(cluster_executor, "MAX_HELD_RUNS", 0)
     lines: list[str] = []
     job = Job(str.split, identity, **settings)
     counts = simulate(job, 20 << 30, cores, split_bytes=1 << 30, on_message=lines.append)

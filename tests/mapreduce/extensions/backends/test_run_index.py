@@ -12,7 +12,7 @@ import pytest
 
 from mapreduce import Csv, Job, steps, task
 from mapreduce.errors import EnvironmentFailed
-from mapreduce.extensions.backends import merge_plan, merge_step
+from mapreduce.extensions.backends import cluster_executor, merge_plan
 from mapreduce.extensions.backends.driver_messages import HEARTBEAT
 from mapreduce.extensions.backends.indexed_merges import IndexedOutputs, merge_indexed
 from mapreduce.extensions.backends.run_index import index_output, read_runs, with_runs, write_index
@@ -31,14 +31,14 @@ def order_for(partition: int, size_bytes: int) -> ReduceOrder:
 @pytest.fixture
 def indexing(monkeypatch: pytest.MonkeyPatch) -> None:
     """Treat every shuffle as large, and fail if a run reaches the driver."""
-    mapped = merge_step.MergeStep.mapped
+    mapped = cluster_executor.MergeStep.mapped
 
     def checked(self: Any, done: TaskDone, output: Any) -> None:
         assert not done.ranges
         mapped(self, done, output)
 
-    monkeypatch.setattr(merge_step, "MAX_HELD_RUNS", 0)
-    monkeypatch.setattr(merge_step.MergeStep, "mapped", checked)
+    monkeypatch.setattr(cluster_executor, "MAX_HELD_RUNS", 0)
+    monkeypatch.setattr(cluster_executor.MergeStep, "mapped", checked)
     monkeypatch.setattr(merge_plan, "grid", lambda *_: (2, 2))
     monkeypatch.setattr(merge_plan, "shape", lambda *_: (2, 2))
 

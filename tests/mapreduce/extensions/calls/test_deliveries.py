@@ -5,13 +5,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from mapreduce.extensions.calls import deliveries
+from mapreduce.extensions.calls.direct import dispatcher
 
 
 @pytest.mark.parametrize(("busy_s", "threads"), [(5.0, 1), (600.0, 2)])
 def test_a_busy_action_is_overtaken_only_after_a_long_time(monkeypatch, busy_s, threads):
     clock = SimpleNamespace(monotonic=lambda: 0.0)
-    monkeypatch.setattr(deliveries, "time", clock)
+    monkeypatch.setattr(dispatcher, "time", clock)
     begun = SimpleQueue()
     gate = SimpleQueue()  # it blocks in compiled code, as a slow write does
 
@@ -19,7 +19,7 @@ def test_a_busy_action_is_overtaken_only_after_a_long_time(monkeypatch, busy_s, 
         begun.put(None)
         gate.get()
 
-    queue = deliveries.Deliveries()
+    queue = dispatcher.Deliveries()
     queue.add(write)
     queue.add(int)
     queue.tend()

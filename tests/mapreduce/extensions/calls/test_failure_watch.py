@@ -13,10 +13,9 @@ from typing import Any
 import pytest
 
 from mapreduce.errors import ShareFailed, TaskFailed
-from mapreduce.extensions.calls import failure_watch, script_waits
-from mapreduce.extensions.calls.failure_watch import LOOK_S, STANDSTILL_S, FailureWatch
+from mapreduce.extensions.calls import intake
+from mapreduce.extensions.calls.intake import LOOK_S, STANDSTILL_S, BlockingCall, FailureWatch
 from mapreduce.extensions.calls.pool_results import AsyncResult
-from mapreduce.extensions.calls.script_waits import BlockingCall
 from mapreduce.extensions.calls.unread import CallFuture, UnreadFailures
 
 FRAME: Any = object()
@@ -57,8 +56,8 @@ class Script:
 @pytest.fixture
 def script(monkeypatch: pytest.MonkeyPatch) -> Any:
     script = Script()
-    monkeypatch.setattr(failure_watch, "wait_of_main_thread", lambda: script.wait)
-    monkeypatch.setattr(failure_watch, "interrupt_main_thread", lambda *_: script.ended.append("script"))
+    monkeypatch.setattr(intake, "wait_of_main_thread", lambda: script.wait)
+    monkeypatch.setattr(intake, "interrupt_main_thread", lambda *_: script.ended.append("script"))
     yield script
     script.failures.ignore()
 
@@ -126,9 +125,9 @@ def test_a_wait_is_known_by_its_outermost_frame(timeout_s: float | None) -> None
 
         def __enter__(self) -> None:
             with pytest.MonkeyPatch.context() as patch:
-                frames = {script_waits.threading.get_ident(): sys._getframe(1)}
-                patch.setattr(script_waits, "current_frames", lambda: frames)
-                waits.append(script_waits.wait_of_main_thread())
+                frames = {intake.threading.get_ident(): sys._getframe(1)}
+                patch.setattr(intake, "current_frames", lambda: frames)
+                waits.append(intake.wait_of_main_thread())
 
     event.set()
     event._cond = Looking()
@@ -143,9 +142,9 @@ def test_a_wait_that_wakes_for_signals_has_only_the_scripts_timeout(
     waits = []
 
     def look(_timeout_s: float) -> bool:
-        frames = {script_waits.threading.get_ident(): sys._getframe(1)}
-        monkeypatch.setattr(script_waits, "current_frames", lambda: frames)
-        waits.append(script_waits.wait_of_main_thread())
+        frames = {intake.threading.get_ident(): sys._getframe(1)}
+        monkeypatch.setattr(intake, "current_frames", lambda: frames)
+        waits.append(intake.wait_of_main_thread())
         return True
 
     result = AsyncResult[None]()

@@ -9,10 +9,9 @@ from typing import Any
 import pytest
 
 from mapreduce.extensions.calls.call_mapper import RETURNED, Outcome
-from mapreduce.extensions.calls.direct.backlog import LASTING_S, Backlog
 from mapreduce.extensions.calls.direct.decisions import Fail, Overdue, Policy, Recall, Send, Stop, Warn
-from mapreduce.extensions.calls.direct.fitness import REFUSED_FOR_S
-from mapreduce.extensions.calls.direct.owner import MAX_LOSSES, RECALL_AFTER_S, Owner
+from mapreduce.extensions.calls.direct.dispatcher import LASTING_S, Backlog
+from mapreduce.extensions.calls.direct.owner import MAX_LOSSES, RECALL_AFTER_S, REFUSED_FOR_S, Owner
 from mapreduce.extensions.calls.direct.sites import (
     Aborted,
     Began,

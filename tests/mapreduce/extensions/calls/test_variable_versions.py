@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from mapreduce.extensions.calls import variable_versions
+from mapreduce.extensions.calls import programs
 from mapreduce.extensions.calls.large_values import LargeValues
 from mapreduce.extensions.calls.programs import Packer
 from mapreduce.packing.user_code.revised import updating
@@ -85,8 +85,8 @@ def test_a_table_is_not_searched_for_the_first_program_or_a_further_function(
         return objects
 
     searched: list[object] = []
-    pickled_objects = variable_versions._pickled_objects
-    monkeypatch.setattr(variable_versions, "_pickled_objects", noted)
+    pickled_objects = programs._pickled_objects
+    monkeypatch.setattr(programs, "_pickled_objects", noted)
     first = revision_for("first")
     script.RATE = 2
     assert changed(first, revision_for("second")) == {"second", "RATE"}

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from mapreduce.extensions.calls import call_notices
-from mapreduce.extensions.calls.direct.backlog import Backlog
 from mapreduce.extensions.calls.direct.decisions import Policy
+from mapreduce.extensions.calls.direct.dispatcher import Backlog
 from mapreduce.extensions.calls.direct.owner import Owner
 from mapreduce.extensions.calls.direct.sites import SiteReady
 from mapreduce.extensions.stand_in import backlog_advice

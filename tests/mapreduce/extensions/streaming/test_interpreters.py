@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.extensions.streaming.interpreters import resolve_interpreter
+from mapreduce.extensions.streaming.tasks import resolve_interpreter
 
 
 def install(path: Path, *, compiles: bool) -> None:

@@ -16,13 +16,11 @@ from mapreduce.context import task
 from mapreduce.errors import InputError, JobDefinitionError, JobError, UsageError
 from mapreduce.extensions.streaming import line_blocks
 from mapreduce.extensions.streaming.directories import task_directory, unpack
-from mapreduce.extensions.streaming.globs import inputs_of
 from mapreduce.extensions.streaming.hadoop_options import parse
-from mapreduce.extensions.streaming.interpreters import resolve_interpreter
-from mapreduce.extensions.streaming.job_building import plan_job
+from mapreduce.extensions.streaming.job_building import inputs_of, plan_job
 from mapreduce.extensions.streaming.key_fields import KeyPart, SortKey, partition_of
 from mapreduce.extensions.streaming.piped_process import with_newlines
-from mapreduce.extensions.streaming.tasks import Shuffle, joined
+from mapreduce.extensions.streaming.tasks import Shuffle, joined, resolve_interpreter
 from p2p.extensions.streaming.cli import streaming
 from tests.mapreduce.extensions.streaming.test_jobs import run
 from tests.mapreduce.web_server import Web, web_server

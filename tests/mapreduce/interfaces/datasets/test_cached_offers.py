@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.kept import accepted_edits, cache_use
+from mapreduce.engines.kept import accepted_edits, cached_runs
 from mapreduce.engines.kept.one_action import one_action
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.notes import PREVIEW, note
@@ -19,7 +19,7 @@ from tests.mapreduce.interfaces.datasets.test_cached_edits import Run, classify,
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, numbers, paid
 
 pytestmark = pytest.mark.usefixtures("_in_own_directory")
-MANY = cache_use.MANY_RESULTS + 1
+MANY = cached_runs.MANY_RESULTS + 1
 
 
 @pytest.fixture
@@ -27,7 +27,7 @@ def _terminal(monkeypatch):
     """Each pause of the countdown becomes an event."""
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setattr(
-        cache_use, "time", SimpleNamespace(time_ns=time.time_ns, sleep=lambda s: paid(f"> z{s}"))
+        cached_runs, "time", SimpleNamespace(time_ns=time.time_ns, sleep=lambda s: paid(f"> z{s}"))
     )
 
 
@@ -144,7 +144,7 @@ def test_an_input_that_a_version_has_finished_gets_no_countdown_but_a_larger_one
 @pytest.mark.usefixtures("_terminal")
 def test_an_interrupted_countdown_has_made_no_call(monkeypatch):
     label(MANY)
-    monkeypatch.setattr(cache_use.time, "sleep", lambda _: (_ for _ in ()).throw(KeyboardInterrupt))
+    monkeypatch.setattr(cached_runs.time, "sleep", lambda _: (_ for _ in ()).throw(KeyboardInterrupt))
     with pytest.raises(KeyboardInterrupt):
         label(MANY, "b")
     assert all(line.startswith("> ") for line in calls())
@@ -153,7 +153,7 @@ def test_an_interrupted_countdown_has_made_no_call(monkeypatch):
 @pytest.mark.parametrize("is_notebook", [False, True])
 def test_a_notebook_counts_down_and_a_script_without_a_terminal_does_not(is_notebook, monkeypatch):
     monkeypatch.setitem(sys.modules, "IPython", SimpleNamespace(get_ipython=lambda: is_notebook or None))
-    assert cache_use._is_interactive() is is_notebook
+    assert cached_runs._is_interactive() is is_notebook
 
 
 @pytest.mark.usefixtures("_terminal")

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets.compiling import exact_rows
+from mapreduce.interfaces.datasets.compiling import step_table
 from mapreduce.records import compiled
 from mapreduce.system.warning_lines import forget_warnings
 from mapreduce.tasks.caching import cached_calls
@@ -145,7 +145,7 @@ def parts(write, rows):
 @pytest.mark.parametrize("border", ["threads", "sort", "group_by", "keep", "right of a join"])
 def test_outputs_are_those_of_plain_dicts(border, write, inline, monkeypatch):
     written = parts(write, BORDERS[border]())
-    monkeypatch.setattr(exact_rows, "_passed_on", lambda *_: set())
+    monkeypatch.setattr(step_table, "_passed_on", lambda *_: set())
     assert written == parts(write, BORDERS[border]())
     assert written
 
@@ -165,7 +165,7 @@ def test_a_cache_has_the_keys_that_it_had_when_steps_stored_plain_dicts(nested, 
     monkeypatch.setattr(cached_calls, "row_key", lambda *given: keys.append(row_key(*given)) or keys[-1])
     nested().map(len, cache="new").collect()
     new, keys[:] = set(keys), []
-    monkeypatch.setattr(exact_rows, "_passed_on", lambda *_: set())
+    monkeypatch.setattr(step_table, "_passed_on", lambda *_: set())
     nested().map(len, cache="old").collect()
     assert new == set(keys)
 

@@ -23,7 +23,7 @@ from mapreduce.planned import PlannedStep
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.shuffle.run_format import RunWriter
 from mapreduce.records.values.pickled import pickling
-from mapreduce.tasks.attempts.table_weights import Scale
+from mapreduce.tasks.attempts.row_attempt import Scale
 from tests.mapreduce.interfaces.datasets import join_queries
 from tests.mapreduce.interfaces.datasets.join_queries import SUMS, Query, article, sale
 from tests.seeds import seeds

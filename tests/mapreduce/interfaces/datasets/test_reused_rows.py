@@ -12,8 +12,8 @@ import pandas as pd
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.datasets import reused_rows
-from mapreduce.interfaces.datasets.reused_rows import as_given
+from mapreduce.interfaces.datasets import chains
+from mapreduce.interfaces.datasets.chains import as_given
 from mapreduce.records import compiled
 
 SCORES = [3, 9, *range(8)] * 30
@@ -145,7 +145,7 @@ def test_no_row_beyond_a_batch_is_read():
 
 
 def test_a_dict_with_an_array_is_copied_without_the_slow_walk(monkeypatch):
-    monkeypatch.setattr(reused_rows._Copier, "_copied", lambda *_: pytest.fail("that is slow"))
+    monkeypatch.setattr(chains._Copier, "_copied", lambda *_: pytest.fail("that is slow"))
     row = {"id": 1, "vector": np.zeros(2)}
     (copied,) = as_given(iter([row]))
     row["vector"][0] = 1

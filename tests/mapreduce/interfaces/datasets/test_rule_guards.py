@@ -14,7 +14,7 @@ import ringreduce as rr
 from mapreduce import plan
 from mapreduce.interfaces.datasets.rules import fused_reads, small_sides
 from mapreduce.interfaces.datasets.slicing import sizing
-from mapreduce.interfaces.datasets.slicing.reassembly import can_reassemble
+from mapreduce.interfaces.datasets.slicing.rewriting import can_reassemble
 from mapreduce.plan import Split
 from mapreduce.planned import PlannedStep
 from tests.mapreduce.interfaces.datasets.test_divisibility import planned

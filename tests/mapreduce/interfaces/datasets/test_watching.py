@@ -14,7 +14,7 @@ from urllib.error import HTTPError
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.sessions.user_errors import cause_of
+from mapreduce.interfaces.sessions.session import cause_of
 from mapreduce.reports.report import progress
 from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.joining import with_sessions

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import ringreduce as rr
 
-from mapreduce.interfaces.sessions.naming import JobNames
+from mapreduce.interfaces.sessions.displaying import JobNames
 from mapreduce.reports.traces.joining import with_sessions
 from mapreduce.reports.traces.trace import JobSummary
 

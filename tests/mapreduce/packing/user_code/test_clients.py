@@ -18,7 +18,7 @@ from mapreduce import Job
 from mapreduce.engines.kept.versions import version_of
 from mapreduce.engines.kept.versions.imported_objects import difference_from
 from mapreduce.errors import BadValue, JobDefinitionError, TaskFailed
-from mapreduce.interfaces.sessions.user_errors import advise_option
+from mapreduce.interfaces.sessions.session import advise_option
 from mapreduce.packing.user_code.code_packing import pack
 
 SERVICE = """\

@@ -12,10 +12,9 @@ import ringreduce as rr
 
 from mapreduce.job import identity
 from mapreduce.records.columns.blocks import read_tables
-from mapreduce.records.columns.large_integers import note_of, noted_columns
 from mapreduce.records.columns.reduction import Reduction
 from mapreduce.records.columns.schemas import concatenated, conformed, marked_schema
-from mapreduce.records.columns.shuffle import Sorter, TableOutput
+from mapreduce.records.columns.shuffle import Sorter, TableOutput, note_of, noted_columns
 from mapreduce.records.shuffle.run_ranges import Spills
 from mapreduce.tasks.child.task_files import TaskFiles
 

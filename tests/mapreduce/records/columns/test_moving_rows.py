@@ -15,7 +15,7 @@ from mapreduce.plan import Split
 from mapreduce.records.columns.arrays import decoded, offsets_of, regrouped, row_sizes, taken
 from mapreduce.records.columns.ordering import stable_order
 from mapreduce.records.columns.table_reading import TableReader
-from mapreduce.steps.accumulators import accumulator
+from mapreduce.steps.aggregates import accumulator
 from mapreduce.steps.column_sums import Groups
 
 WORDS = ["a", None, "", "é" * 20, "b"]

@@ -17,8 +17,7 @@ from mapreduce.errors import InputError, OutputError
 from mapreduce.records.inputs.split_planning import expand
 from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.partial_output import replace_files
-from p2p.client.storing.fetched_files import whole_file
-from p2p.client.storing.local_files import fetch_below
+from p2p.client.storing.local_files import fetch_below, whole_file
 from tools.checks.power_cuts import before_each_step
 
 NAMES = ("day=1/part-00000", "day=1/part-00001", "day=2/part-00000")
@@ -122,7 +121,7 @@ def test_each_knows_its_files_after_a_power_cut_has_lost_their_lines(tmp_path: P
 
 def test_the_next_get_removes_the_hidden_files_of_a_killed_one(tmp_path: Path) -> None:
     killed = (
-        "import os, sys; from p2p.client.storing.fetched_files import whole_file\n"
+        "import os, sys; from p2p.client.storing.local_files import whole_file\n"
         "with whole_file(sys.argv[1]): os._exit(0)"
     )
     subprocess.run([sys.executable, "-c", killed, tmp_path / "a"], check=True)

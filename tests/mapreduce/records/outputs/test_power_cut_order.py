@@ -21,9 +21,8 @@ from mapreduce.records.outputs.growing import GrowingDirectory
 from mapreduce.records.outputs.named_files import NamedFiles
 from mapreduce.system import durable
 from mapreduce.system.work_directory import WorkDirectory
-from p2p.client.storing import fetched_files
-from p2p.client.storing.fetched_files import whole_file
-from p2p.client.storing.local_files import fetch_below
+from p2p.client.storing import local_files
+from p2p.client.storing.local_files import fetch_below, whole_file
 from tools.checks.power_cuts import WAYS, Way, before_each_step
 
 
@@ -219,7 +218,7 @@ def test_a_fetched_file_is_synced_before_it_replaces_another(disk: Disk) -> None
 
 
 def test_only_some_fetched_files_wait_for_their_names(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(fetched_files, "MAX_WAITING_FILES", 2)
+    monkeypatch.setattr(local_files, "MAX_WAITING_FILES", 2)
     publish(QUICK["get"], disk.root, lambda: len(list(disk.root.glob(".*"))) <= 2)
 
 

@@ -14,8 +14,8 @@ from playwright.sync_api import Browser, Page, expect
 from mapreduce.reports.report.job_report import write_report
 from mapreduce.reports.report.model import page_data
 from mapreduce.reports.traces import trace as t
+from mapreduce.reports.traces.analysis import profile_of
 from mapreduce.reports.traces.joining import joined_traces
-from mapreduce.reports.traces.profile import profile_of
 from mapreduce.reports.traces.stack_times import StackTimes
 from tools.checks.dashboard.browser import checked_page, overflows
 

@@ -10,7 +10,7 @@ from mapreduce.reports.report.progress import Progress, RunningTask
 from mapreduce.reports.report.repeated_work import RepeatedWork
 from mapreduce.reports.traces.live import Live
 from mapreduce.tasks.attempts.idle_advice import IN_ONE_ROW, Wholeness
-from mapreduce.tasks.attempts.unsaved_advice import FORBIDDEN, UnsavedAdvice
+from mapreduce.tasks.attempts.watching import FORBIDDEN, UnsavedAdvice
 
 OF_ROWS = Wholeness("why", counts_calls=True)
 

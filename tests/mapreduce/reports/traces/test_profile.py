@@ -12,11 +12,10 @@ import pytest
 
 import mapreduce
 from mapreduce.reports.traces import journal
+from mapreduce.reports.traces.analysis import Replay, profile_of
 from mapreduce.reports.traces.journal import Journal
 from mapreduce.reports.traces.live import Live, input_name, outlook, stage_share, unpack_live
-from mapreduce.reports.traces.profile import profile_of
-from mapreduce.reports.traces.replay import Replay
-from mapreduce.reports.traces.stack_parts import stack_of
+from mapreduce.reports.traces.sampler import stack_of
 from mapreduce.reports.traces.stack_readers import CodeLocation, line_at
 from mapreduce.reports.traces.stack_times import Stack, StackTimes, hot_frame
 from mapreduce.reports.traces.trace import StageTrace

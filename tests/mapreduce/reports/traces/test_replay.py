@@ -5,10 +5,9 @@ from __future__ import annotations
 import msgpack
 import pytest
 
-from mapreduce.reports.traces.analysis import build_trace
+from mapreduce.reports.traces.analysis import build_trace, find_skew
 from mapreduce.reports.traces.head import Head
 from mapreduce.reports.traces.journal import MEASURES, Journal
-from mapreduce.reports.traces.skew import find_skew
 from mapreduce.reports.traces.trace import HeavyKey, JobTrace
 from mapreduce.tasks.common.orders import TaskError
 

@@ -13,7 +13,7 @@ import ringreduce as rr
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.engines.run_endings import amend_latest
 from mapreduce.errors import Cause, TaskFailed
-from mapreduce.extensions.each_and_launch.last_words import LastWords
+from mapreduce.extensions.each_and_launch.launch import LastWords
 from mapreduce.reports.traces import local_history
 from mapreduce.reports.traces.amendments import Amendment
 from mapreduce.reports.traces.analysis import build_trace

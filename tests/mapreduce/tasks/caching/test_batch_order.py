@@ -3,7 +3,7 @@
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.caching.batch_order import is_reordered
+from mapreduce.tasks.caching.cached_calls import is_reordered
 from mapreduce.tasks.caching.local_caches import LocalCaches
 
 TEXTS = ["dddd", "a", "ccc", "bb"]

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.kept import run_times
+from mapreduce.engines.kept import cached_runs
 from mapreduce.tasks.caching import cached_calls, call_files, outdated_results, read_watch
 from mapreduce.tasks.caching.client_paths import ClientPaths
 from mapreduce.tasks.caching.local_caches import LocalCaches
@@ -99,12 +99,12 @@ def test_a_path_that_a_run_creates_after_the_call_is_no_change_unlike_one_that_i
 
 
 def test_a_killed_run_counts_until_the_next_and_only_the_latest_are_remembered(monkeypatch):
-    monkeypatch.setattr(run_times, "MAX_RUNS", 2)
-    monkeypatch.setattr(run_times, "_note_end", lambda _: None)
+    monkeypatch.setattr(cached_runs, "MAX_RUNS", 2)
+    monkeypatch.setattr(cached_runs, "_note_end", lambda _: None)
     for _ in range(3):
-        with run_times.noting_run("killed"):
+        with cached_runs.noting_run("killed"):
             pass
-    first, second = run_times.run_times("killed")
+    first, second = cached_runs.run_times("killed")
     assert first[1] == second[0]
 
 

@@ -10,7 +10,7 @@ from random import Random
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.kept import cache_use
+from mapreduce.engines.kept import cached_runs
 from mapreduce.tasks.caching import outdated_results
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, paid
 from tests.mapreduce.tasks.caching.test_read_watch import write
@@ -68,7 +68,7 @@ def test_each_run_equals_plain_python_and_makes_only_the_calls_that_it_must(seed
             assert len(stored) > GUARD
             return run(advised)
 
-    for module in (cache_use, outdated_results):
+    for module in (cached_runs, outdated_results):
         monkeypatch.setattr(module, "MANY_RESULTS", GUARD)
     (tmp_path / "project").mkdir()
     monkeypatch.chdir(tmp_path / "project")

@@ -19,7 +19,7 @@ from mapreduce.engines.engine import OtherCluster
 from mapreduce.engines.kept.directory import KeptDirectory
 from mapreduce.errors import Cause, EnvironmentFailed, JobError, UsageError
 from mapreduce.system import durable
-from mapreduce.tasks.caching import local_caches, log_index, result_logs, result_store, result_tables
+from mapreduce.tasks.caching import local_caches, result_logs, result_store, result_tables
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.result_entries import REPLACED, Entry, entry_of
 from mapreduce.tasks.caching.result_store import CacheFull, Folders, Store
@@ -137,8 +137,8 @@ def test_following_anothers_log_reads_no_result_until_it_is_wanted(
 def test_all_entries_of_a_key_are_found_in_memory_and_beyond_it(
     cache: Cache, monkeypatch: pytest.MonkeyPatch, held_frames: int
 ) -> None:
-    monkeypatch.setattr(log_index, "MAX_HELD_FRAMES", held_frames)
-    monkeypatch.setattr(log_index, "BUCKETS", 3)
+    monkeypatch.setattr(result_store, "MAX_HELD_FRAMES", held_frames)
+    monkeypatch.setattr(result_store, "BUCKETS", 3)
     reader, writers = cache.store(), [cache.store(), cache.store()]
     expected: dict[bytes, set[bytes]] = {}
     for number in range(60):

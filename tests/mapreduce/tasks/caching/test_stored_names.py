@@ -5,6 +5,7 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
+import ringreduce as rr
 
 from mapreduce import Job
 from mapreduce.engines.kept.versions.installed_values import shortest_name
@@ -12,7 +13,7 @@ from mapreduce.records.readers.rows import Row
 from mapreduce.tasks.caching import stored_names
 from mapreduce.tasks.caching.result_pickles import ResultPickles
 from mapreduce.tasks.caching.row_keys import row_key
-from mapreduce.tasks.caching.stored_names import STORED_NAMES
+from mapreduce.tasks.caching.stored_names import STORED_NAMES, module_as_stored
 from tools.release.compat import sample_names
 from tools.release.compat.opening import environment
 from tools.release.compat.releases import SAMPLES
@@ -38,6 +39,20 @@ def caches(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.M
 def test_each_stored_name_is_defined_where_the_table_says() -> None:
     found = {key: getattr(import_module(module), key[1]).__module__ for key, module in STORED_NAMES.items()}
     assert found == STORED_NAMES
+
+
+def test_each_public_name_keeps_the_module_that_caches_hold() -> None:
+    public = [getattr(package, name) for package in (rr, rr.steps) for name in package.__all__]
+    named = [one if callable(one) else type(one) for one in public if one is not rr.steps]
+    with_bases = {base for one in named for base in getattr(one, "__mro__", [one])}
+    found = {
+        (module_as_stored(one.__module__, one.__qualname__), one.__qualname__)
+        for one in with_bases
+        if one.__module__.startswith(("mapreduce", "p2p"))
+    }
+    lines = Path(__file__).with_name("public_modules.txt").read_text("ascii").splitlines()
+    pinned = {(module, name) for module, *names in map(str.split, lines) for name in names}
+    assert found == pinned, "pin a new name, and enter a moved one in STORED_NAMES"
 
 
 def test_a_stored_csv_row_opens_under_its_stored_module() -> None:

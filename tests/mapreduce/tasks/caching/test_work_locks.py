@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.tasks.caching.work_locks import work_lock
+from mapreduce.tasks.caching.local_caches import work_lock
 
 # Its forked worker outlives it, until standard input closes.
 OTHER = """
 import os, sys
-from mapreduce.tasks.caching.work_locks import work_lock
+from mapreduce.tasks.caching.local_caches import work_lock
 with work_lock(sys.argv[1], lambda other: print("waits for", other, flush=True)):
     if os.fork():
         print("runs", flush=True)

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from mapreduce.tasks.calls.further_rounds import Rounds
+from mapreduce.tasks.calls.holds import Rounds
 from tests.mapreduce.tasks.calls import held_scenes
 from tests.mapreduce.tasks.calls.held_scenes import items
 

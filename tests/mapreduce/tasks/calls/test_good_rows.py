@@ -1,6 +1,6 @@
 """A row that has worked can be checked on another machine."""
 
-from mapreduce.tasks.calls.good_rows import GoodRows
+from mapreduce.tasks.calls.holds import GoodRows
 from mapreduce.tasks.calls.row_snapshots import RowSnapshot
 from mapreduce.tasks.calls.stage_files import StageFiles
 

@@ -12,10 +12,10 @@ import ringreduce as rr
 
 from mapreduce.fragments import RestRequest
 from mapreduce.tasks.calls.retry_rule import FIRST_PAUSE_S, pause_s
-from mapreduce.tasks.division import row_copies
-from mapreduce.tasks.division.row_copies import RowCopies
+from mapreduce.tasks.division import taping
 from mapreduce.tasks.division.saving import SavePoint, SavePoints
 from mapreduce.tasks.division.tape_files import TapeWriter
+from mapreduce.tasks.division.taping import RowCopies
 from mapreduce.tasks.state import held_objects
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS, Spy
 
@@ -89,7 +89,7 @@ def test_a_retry_lacks_the_column_that_the_failed_call_has_added(busy):
 
 
 def test_a_row_whose_snapshot_would_cost_too_much_is_read_again_for_its_retry(busy, monkeypatch):
-    monkeypatch.setattr(row_copies, "thread_time", count(step=1000).__next__)
+    monkeypatch.setattr(taping, "thread_time", count(step=1000).__next__)
     call = failing({50: 1})
 
     def marking(row):

@@ -16,9 +16,9 @@ from mapreduce.fragments import RestRequest
 from mapreduce.tasks.attempts.attempt_input import AttemptInput
 from mapreduce.tasks.calls import rate_limits, retry_rule, statuses, window, window_flight, window_tries
 from mapreduce.tasks.calls.window import Window
-from mapreduce.tasks.calls.window_pace import WindowPace
+from mapreduce.tasks.calls.window_flight import WindowPace
 from mapreduce.tasks.calls.window_tries import WindowTries
-from mapreduce.tasks.division import divider, fragment_run, pace, taping
+from mapreduce.tasks.division import divider, fragment_run, taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from mapreduce.tasks.division.taped_run import TapedRun
 
@@ -445,7 +445,7 @@ def ask_for_the_rest(monkeypatch, savings):
         left.append(rows)
         return next(savings)
 
-    monkeypatch.setattr(pace, "CHECK_EVERY_S", 0.0)
+    monkeypatch.setattr(taping, "CHECK_EVERY_S", 0.0)
     monkeypatch.setattr(WindowPace, "saved_s", saved_s)
     monkeypatch.setattr(WindowPace, "row_s", 1.0)
     for module in (divider, fragment_run):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mapreduce.tasks.calls.window_pace import WindowPace
+from mapreduce.tasks.calls.window_flight import WindowPace
 
 PLACES = 50
 

@@ -8,7 +8,7 @@ import pytest
 from mapreduce.engines.local.job_run import JobRun
 from mapreduce.engines.local.local_fragments import LocalFragments
 from mapreduce.tasks.calls import caller, holds, inner_calls, witnesses
-from mapreduce.tasks.division import divider, own_time, taped_run, taping
+from mapreduce.tasks.division import divider, taped_run, taping
 from mapreduce.tasks.state import data_snapshot
 from mapreduce.tasks.state.plain_data import Sort, sort_of
 from tests.mapreduce.tasks.division.scenes import Scene, Spy
@@ -48,7 +48,7 @@ def scene(tmp_path, monkeypatch, tapes):
 
     for module in (caller, divider, holds, inner_calls, taped_run, taping, witnesses):
         monkeypatch.setattr(module, "monotonic", lambda: made.now)
-    monkeypatch.setattr(own_time, "ran_and_waited_s", made.ran_and_waited_s)
+    monkeypatch.setattr(taping, "ran_and_waited_s", made.ran_and_waited_s)
     monkeypatch.setattr(caller, "time", SimpleNamespace(sleep=made.pause))
     monkeypatch.setattr(divider, "take_request", lambda *_, **__: made.request)
     monkeypatch.setattr(

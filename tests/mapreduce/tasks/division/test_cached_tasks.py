@@ -6,7 +6,7 @@ from random import Random
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.division import divider, pace, taping
+from mapreduce.tasks.division import divider, taping
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 from tests.mapreduce.tasks.division.scenes import ROWS
 
@@ -65,7 +65,7 @@ def test_a_failed_call_among_stored_rows_is_repeated_by_itself(scene, told, monk
         return line
 
     store(way, [line for line in LINES if line not in ("50", "100", "150")])
-    monkeypatch.setattr(pace, "SLOW_ROW_S", 1.0)  # as if millions of rows had diluted the pace
+    monkeypatch.setattr(taping, "SLOW_ROW_S", 1.0)  # as if millions of rows had diluted the pace
     scene.request, scene.max_attempts = None, 3
     assert WAYS[way](rr.read(scene.gzipped()), flaky).collect() == LINES
     assert scene.calls == [("50", 1), ("100", 1), ("100", 2), ("150", 1), ("150", 2)]

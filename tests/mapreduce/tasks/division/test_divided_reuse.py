@@ -8,7 +8,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.kept import uses as u
-from mapreduce.engines.kept.checking import Checker
+from mapreduce.engines.kept.reuse_planning import Checker
 from mapreduce.engines.kept.uses import Use
 from mapreduce.engines.local.recorder import Recorder
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE

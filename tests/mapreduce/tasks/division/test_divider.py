@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import ringreduce as rr
 
-from mapreduce.engines.local import held_inputs
+from mapreduce.engines.local import local_fragments
 from mapreduce.engines.local.local_fragments import LocalFragments
-from mapreduce.engines.protocol import task_tapes
+from mapreduce.engines.protocol import divisions
 from mapreduce.fragments import RestRequest
 from mapreduce.tasks.attempts.attempt_division import AttemptDivision
 from mapreduce.tasks.division import divider, input_stamps, rest_requests, taping
@@ -111,7 +111,7 @@ def test_an_input_that_is_moved_meanwhile_is_still_read(scene, monkeypatch, copi
         if is_replaced:
             scene.path.touch()
 
-    monkeypatch.setattr(held_inputs, "COPIED_BYTES", copied_bytes)
+    monkeypatch.setattr(local_fragments, "COPIED_BYTES", copied_bytes)
     monkeypatch.setattr(input_stamps, "SMALL_BYTES", copied_bytes)
     after_first_tape(monkeypatch, rotate)
     assert scene.run(1.0) == PAIRS
@@ -141,8 +141,8 @@ def test_a_slow_first_call_does_not_set_the_pace(scene, tapes):
 
 
 def test_a_task_whose_fragments_prove_quick_goes_on_whole_and_repeats_nothing(scene, tapes, monkeypatch):
-    monkeypatch.setattr(task_tapes, "QUICK_ROWS_S", 0.0)
-    monkeypatch.setattr(task_tapes, "QUICK_ROWS_SHARE", 0.0)
+    monkeypatch.setattr(divisions, "QUICK_ROWS_S", 0.0)
+    monkeypatch.setattr(divisions, "QUICK_ROWS_SHARE", 0.0)
     assert scene.run(lambda number: 1.0 if number < 3 else 1e-6) == PAIRS
     assert 3 < tapes[-1].tape.stop < ROWS / 2
     assert len(scene.calls) == ROWS
@@ -228,7 +228,7 @@ def test_a_large_input_that_is_replaced_drops_its_tapes_although_it_begins_alike
 
 def test_a_large_input_that_has_lost_rows_in_place_fails_the_job(scene, monkeypatch):
     for module, name in (
-        (held_inputs, "COPIED_BYTES"),
+        (local_fragments, "COPIED_BYTES"),
         (input_stamps, "SMALL_BYTES"),
         (input_stamps, "HEAD_BYTES"),
     ):

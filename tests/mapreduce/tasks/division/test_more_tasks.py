@@ -10,7 +10,7 @@ import ringreduce as rr
 from mapreduce.extensions.mrjobs import tasks as mrjob_tasks
 from mapreduce.extensions.streaming import tasks as streaming_tasks
 from mapreduce.plan import Split
-from mapreduce.tasks.division.more_tasks import more_map_tasks, more_reduce_tasks
+from mapreduce.tasks.attempts.attempt_division import more_map_tasks, more_reduce_tasks
 
 WHOLE_FILE = Split(path="a.gz", name="a.gz", start=0, end=-1, size_bytes=800)
 

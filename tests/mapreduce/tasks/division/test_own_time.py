@@ -2,7 +2,7 @@
 
 import pytest
 
-from mapreduce.tasks.division import own_time, taping
+from mapreduce.tasks.division import taping
 from tests.mapreduce.tasks.division.scenes import PAIRS, ROWS
 
 MANY_ROWS = 4_000
@@ -81,8 +81,8 @@ def test_stalls_do_not_hide_a_function_that_is_slow_without_them(long_scene, tap
 
 def test_a_reading_that_fails_changes_no_later_one(monkeypatch):
     readings = iter([(1.0, 7.0), (0.0, 0.0), (1.0, 7.5)])
-    monkeypatch.setattr(own_time, "ran_and_waited_s", lambda: next(readings))
-    seen = own_time.Stalls()
+    monkeypatch.setattr(taping, "ran_and_waited_s", lambda: next(readings))
+    seen = taping.Stalls()
     assert [seen.inside(2.0), seen.inside(2.0)] == [2.0, 1.5]
 
 

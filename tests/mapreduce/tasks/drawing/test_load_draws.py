@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from mapreduce.tasks.drawing.generator_states import state_of
-from mapreduce.tasks.drawing.load_draws import LoadDraws
+from mapreduce.tasks.drawing.task_seeds import LoadDraws
 
 np = pytest.importorskip("numpy")
 

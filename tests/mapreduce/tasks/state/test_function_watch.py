@@ -11,8 +11,8 @@ import pytest
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.tasks.state import function_watch
+from mapreduce.tasks.state.data_snapshot import Large
 from mapreduce.tasks.state.function_watch import ALWAYS_COMPARED, FunctionWatch
-from mapreduce.tasks.state.large_containers import Large
 from mapreduce.tasks.state.seen_calls import Calls
 from mapreduce.tasks.state.watched_functions import Rule, Watched
 

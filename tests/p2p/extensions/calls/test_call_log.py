@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from mapreduce.engines.protocol.call_news import CallNews
-from mapreduce.engines.ring.leader.carried_calls import CarriedCalls
+from mapreduce.engines.ring.leader.leader_counts import CarriedCalls
 from mapreduce.extensions.calls.call_mapper import RAISED, RETURNED, Outcome
 from mapreduce.extensions.calls.direct.call_progress import CallCounts
 from mapreduce.extensions.calls.direct.sites import Died, Ended, Outcomes, SiteLost

@@ -10,7 +10,7 @@ import pytest
 from mapreduce.extensions.calls import call_mapper
 from mapreduce.extensions.calls.call_mapper import BROKEN, NOT_LOADED, OUT_OF_MEMORY, RAISED, Outcome
 from mapreduce.extensions.calls.direct.sites import Ended, Outcomes
-from p2p.extensions.calls.client.doubts import with_doubt
+from p2p.extensions.calls.client.batches import with_doubt
 
 
 def ending(kind: int, *limits_mib: int, error: str = "OSError: no mount") -> Any:

@@ -20,7 +20,7 @@ from mapreduce.extensions.calls.call_writer import Pickled
 from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
 from mapreduce.extensions.calls.pickle_pieces import LARGE_BYTES, PieceWriter, unpickler_of
 from mapreduce.extensions.calls.programs import Packer, Series
-from p2p.extensions.calls.client.enclosures import (
+from p2p.extensions.calls.client.batches import (
     FIRST_STORED,
     MAX_BATCH_BYTES,
     MAX_UNFINISHED_BYTES,

@@ -11,7 +11,7 @@ import pytest
 from mapreduce import Step, identity
 from mapreduce.interfaces.sessions.session import session
 from p2p.client.contact import Addresses, Contact
-from p2p.extensions.calls.client import courier
+from p2p.extensions.calls.client import ring_sites
 
 
 def test_only_the_same_program_gets_the_parameters_of_the_last_carrier(
@@ -24,22 +24,24 @@ def test_only_the_same_program_gets_the_parameters_of_the_last_carrier(
         draft.params = "packed"
         return MagicMock()
 
-    monkeypatch.setattr(courier, "submit_job", submit_job)
-    monkeypatch.setattr(courier, "_StoppableClient", MagicMock())
+    monkeypatch.setattr(ring_sites, "submit_job", submit_job)
+    monkeypatch.setattr(ring_sites, "_StoppableClient", MagicMock())
     first, other = (MagicMock(step=Step(mapper=identity)) for _ in range(2))
     peers = Addresses.of([], Contact())
-    with closing(courier.Courier(MagicMock(), peers, session("local"), MagicMock(), MagicMock())) as errands:
+    with closing(
+        ring_sites.Courier(MagicMock(), peers, session("local"), MagicMock(), MagicMock())
+    ) as errands:
         for program in (first, first, other):
             errands.submit(program).result()
     assert inherited == [None, "packed", None]
 
 
 def test_a_carrier_has_none_of_the_limits_of_its_calls(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(courier, "submit_job", submit_job := MagicMock())
-    monkeypatch.setattr(courier, "_StoppableClient", MagicMock())
+    monkeypatch.setattr(ring_sites, "submit_job", submit_job := MagicMock())
+    monkeypatch.setattr(ring_sites, "_StoppableClient", MagicMock())
     limited = session("local", max_runtime_s=5, resubmit=False)
     peers = Addresses.of([], Contact())
-    with closing(courier.Courier(MagicMock(), peers, limited, MagicMock(), MagicMock())) as errands:
+    with closing(ring_sites.Courier(MagicMock(), peers, limited, MagicMock(), MagicMock())) as errands:
         errands.submit(MagicMock(step=Step(mapper=identity))).result()
     options = submit_job.call_args.args[3]
     assert (options["max_runtime_s"], options["resubmit"]) == (None, True)

@@ -23,8 +23,8 @@ from p2p.client.files import FileClient
 from p2p.errors import NoPeerReached
 from p2p.extensions.each_and_launch.client import snapshots
 from p2p.extensions.each_and_launch.client.fetching import files_of, let_expire, pinned
+from p2p.extensions.each_and_launch.client.saver import Tracker
 from p2p.extensions.each_and_launch.client.snapshots import BaleReader, LaunchSnapshot, SnapshotWriter
-from p2p.extensions.each_and_launch.client.tracking import Tracker
 from p2p.messages.entries import Entry
 
 sees_open_files = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which files are open")

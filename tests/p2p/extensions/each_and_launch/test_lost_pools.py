@@ -17,7 +17,7 @@ from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.extensions.each_and_launch.launch import Script
 from mapreduce.plan import OWN_PEER_VARIABLE
 from p2p.extensions.each_and_launch.client import saver
-from p2p.extensions.each_and_launch.client.lost_pools import cancel_pools
+from p2p.extensions.each_and_launch.client.saver import cancel_pools
 
 
 def test_a_new_life_cancels_only_the_open_pools_of_its_script() -> None:

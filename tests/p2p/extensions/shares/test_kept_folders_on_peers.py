@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from p2p.client.local_swarm import LocalSwarm
-from p2p.extensions.shares.peer.kept.users import can_see_users
+from p2p.extensions.shares.peer.kept.folder_reuse import can_see_users
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(not can_see_users(), reason="only Linux keeps folders")]
 

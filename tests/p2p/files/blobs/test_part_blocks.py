@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from ringreduce import Job, LocalSwarm
 from xxhash import xxh3_128_digest
 
+from p2p.answers.part_descriptions import block_digests
 from p2p.blocks import AFTER_BYTES, BLOCK_BYTES, PART_MARK
 from p2p.client.files import FileClient
 from p2p.client.storing.part_origins import BlockDigests, Nearby
@@ -19,7 +20,6 @@ from p2p.messages.entries import Entry
 from p2p.messages.jobs import FindPart, PartFound, PartRow
 from p2p.storage.file_ranges import FileRange
 from p2p.storage.linked_names import is_anchor, is_linked
-from p2p.storage.part_digests import block_digests
 from p2p.storage.segments import FILE_STAGE, DamagedSegment
 from tests.p2p.files.blobs.sending import CountingClient, sent_between_peers
 from tests.p2p.memory_swarm import MemorySwarm

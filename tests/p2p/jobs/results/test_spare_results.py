@@ -16,7 +16,7 @@ from mapreduce.packing.specs.options import with_defaults
 from mapreduce.packing.specs.spec import JobPlan, Reuse
 from p2p.answers.releases import REMEMBERED_BYTES, JobReleases
 from p2p.client.results import SwarmResult
-from p2p.client.sending.yielding import may_yield, with_retention
+from p2p.client.sending.given_inputs import may_yield, with_retention
 from p2p.jobs.results.leases import Leases
 from p2p.messages.results import Released
 from p2p.storage.store import Store

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from p2p.jobs.submitting.uploads import MAX_UPLOAD_BYTES, MAX_UPLOADS, UPLOAD_IDLE_S, Uploads
+from p2p.jobs.submitting.submissions import MAX_UPLOAD_BYTES, MAX_UPLOADS, UPLOAD_IDLE_S, Uploads
 from p2p.messages import jobs as q
 
 DATA = b"0123456789"

@@ -10,7 +10,7 @@ VARIABLE = "PLANTED_MISTAKE"
 
 def _initialize_again() -> None:
     """Workers take each program of a pool for that of another."""
-    from mapreduce.extensions.calls.variable_versions import VariableVersions
+    from mapreduce.extensions.calls.programs import VariableVersions
 
     revised = VariableVersions.revised
 

@@ -6,7 +6,7 @@ import time
 from math import inf
 
 from mapreduce.engines.protocol.outcome import JobStatus
-from mapreduce.engines.ring.worker import extra_slots
+from mapreduce.engines.ring.worker import slots
 from p2p.jobs.recovery.pair_rules import REPLACED
 from tools.simulation.peers.kinds import Fault
 from tools.simulation.peers.long.pairs import check_lock
@@ -102,7 +102,7 @@ def holder(ring: Ring, users: Users) -> None:
 def waiting(ring: Ring, users: Users) -> None:
     """A job's locks have no quorum. Other jobs must run meanwhile, and one of two peers can cancel it."""
     random, world = ring.random, ring.world
-    ring.interception.replace(extra_slots, "EXTRA_SLOTS", 0)  # they would hide a waiter that keeps its slot
+    ring.interception.replace(slots, "EXTRA_SLOTS", 0)  # they would hide a waiter that keeps its slot
     peers = ring.found(random.choice((2, 2, 3)))
     world.winners.may_fork = True
     job, alone = _cut_off_a_holder(ring, users)

@@ -16,7 +16,7 @@ from typing import Any
 
 import ringreduce as rr
 
-from mapreduce.engines.ring.worker import extra_slots
+from mapreduce.engines.ring.worker import slots
 from mapreduce.extensions.each_and_launch import launch
 from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.packing.specs import configuring
@@ -126,7 +126,7 @@ def launched_script(ring: Ring, users: Users) -> None:
     random, world, replace = ring.random, ring.world, ring.interception.replace
     environ: dict[str, str] = {}
     lives, held = _Lives(ring, environ), ExitStack()
-    replace(extra_slots, "EXTRA_SLOTS", 0)  # they would hide a script that takes a slot
+    replace(slots, "EXTRA_SLOTS", 0)  # they would hide a script that takes a slot
     replace(configuring, "pack", packed)
     replace(_SCRIPT, "run", lives.run)
     replace(_SCRIPT, "is_held", False)

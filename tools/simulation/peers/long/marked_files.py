@@ -11,8 +11,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 
-from p2p.client.storing.many_files import ToPut
-from p2p.client.storing.pack_puts import put_pack
+from p2p.client.storing.many_files import ToPut, put_pack
 from p2p.errors import PeerError
 from tools.simulation.peers.devices import Devices
 from tools.simulation.peers.kernel import Process

@@ -7,7 +7,7 @@ state    event                                 next
 =======  ====================================  ===========================================================
 in use   its channel closes                    *sealing*: it has a new name, and its workers are killed
 in use   it fails, or the peer leaves          removed
-sealing  a process still reaches it (`users`)  removed
+sealing  a process still reaches it            removed
 sealing  every path is proven or removed       *cached*: a record in the peer's memory lists the paths
 cached   a bound is reached (`shelf`)          removed
 cached   a share with the same key opens       *offered*: it is renamed, and checked against its record

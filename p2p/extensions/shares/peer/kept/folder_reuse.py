@@ -14,11 +14,13 @@ from __future__ import annotations
 
 import os
 import stat
+import sys
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
 
 from msgspec import Struct
 from msgspec.msgpack import decode, encode
@@ -28,9 +30,7 @@ from mapreduce.system.sharing.paths import with_parents
 from mapreduce.system.sharing.watcher import PathStatus
 from mapreduce.system.sharing.worker_files import is_workers_folder
 from p2p.extensions.shares.peer.canary import Canary
-from p2p.extensions.shares.peer.kept import users
-from p2p.extensions.shares.peer.kept.disk_paths import SPECIAL_BITS, FreshPaths, digest_at, remove_all_but
-from p2p.extensions.shares.peer.origins import unread_at_ns
+from p2p.extensions.shares.peer.origins import digest_of, unread_at_ns
 from p2p.extensions.shares.peer.tree import FolderFailed, KnownVersion, Tree, has_same_content
 from p2p.messages.shares import BUCKETS, Entry, EntryKind, Stock
 from p2p.messages.stock import bucket_of, digests_of
@@ -82,7 +82,7 @@ class FolderReuse:
         self._earlier = earlier
         self._max_bytes = max_bytes
         self._max_paths = max_paths
-        self._began_at_s = users.uptime_s()
+        self._began_at_s = uptime_s()
         self._proven: dict[str, _Line] = {}  # the earlier record's lines that still hold
         self._has_new_stamps = False  # then sealing must outlast the tick of the file system's clock
         if earlier is not None and earlier.done() and (kept := sealed(earlier)):
@@ -194,7 +194,7 @@ class FolderReuse:
         kept = None
         try:
             with suppress(OSError, FolderFailed):
-                if keeps and self._fits() and users.can_see_users():
+                if keeps and self._fits() and can_see_users():
                     kept = self._seal(destination)
         finally:
             if kept is None:
@@ -216,9 +216,7 @@ class FolderReuse:
         os.rename(tree.root, root)
         canary = Canary(root)
         tree.let_go()
-        if tree.has_met_cleaner() or not users.becomes_unused(
-            os.path.basename(destination), self._began_at_s
-        ):
+        if tree.has_met_cleaner() or not becomes_unused(os.path.basename(destination), self._began_at_s):
             return None
         idle = self._idle_files()
         tree.watcher.close()
@@ -305,3 +303,195 @@ class FolderReuse:
             inode="" if version.source is None else version.source.inode,
         )
         return _Line(entry, status.st_ino, status.st_ctime_ns)
+
+
+# -- disk paths -----------------------------------------------------------------------------------------
+#
+# Examines and removes the paths of a kept folder, for `folder_reuse`.
+#
+# This module reads and removes files.
+
+SPECIAL_BITS = stat.S_ISUID | stat.S_ISGID | stat.S_ISVTX
+
+
+class FreshPaths:
+    """The owners, special modes and attributes that this peer's new paths get, as a new folder shows them.
+
+    A record lists none of these, so a path in which a run has changed them cannot be kept.
+    """
+
+    def __init__(self, new_folder: str) -> None:
+        status = os.stat(new_folder)
+        self._folder_mode = stat.S_IMODE(status.st_mode)
+        self._owners = {(status.st_uid, status.st_gid), (status.st_uid, os.getegid())}
+        self._attributes = _attributes_of(new_folder)
+
+    def is_like(self, location: str, status: os.stat_result) -> bool:
+        """Whether a path has none but those."""
+        inherited_bits = self._folder_mode if stat.S_ISDIR(status.st_mode) else 0
+        has_special_mode = status.st_mode & SPECIAL_BITS & ~inherited_bits
+        if has_special_mode or (status.st_uid, status.st_gid) not in self._owners:
+            return False
+        return _attributes_of(location) <= self._attributes
+
+    def check_root(self, root: str) -> None:
+        """Raise `OSError` unless a working folder itself is like a new one."""
+        status = os.lstat(root)
+        if status.st_mode != stat.S_IFDIR | self._folder_mode or not self.is_like(root, status):
+            raise OSError("the folder itself was changed")
+
+
+def digest_at(location: str, size_bytes: int) -> str:
+    """Return the digest of a file, or "" if it cannot be read. Its access time stays."""
+    flags = os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | getattr(os, "O_NOATIME", 0)
+    with suppress(PermissionError), open(os.open(location, flags), "rb", buffering=0) as file:
+        return digest_of(file, size_bytes)
+    return ""
+
+
+def remove_all_but(root: str, stays: Callable[[str, os.DirEntry[str]], bool]) -> None:
+    """Remove the paths that do not stay. Each folder is judged before its content."""
+    prefixes = [""]
+    while prefixes:
+        prefix = prefixes.pop()
+        folder = os.open(f"{root}/{prefix}", os.O_RDONLY | os.O_DIRECTORY)  # shortens the path of each `stat`
+        try:
+            with os.scandir(folder) as listing:
+                items = list(listing)
+            for item in items:
+                path = prefix + item.name
+                if not stays(path, item):
+                    _remove(f"{root}/{path}", is_folder=item.is_dir(follow_symlinks=False))
+                elif item.is_dir(follow_symlinks=False):
+                    prefixes.append(f"{path}/")
+        finally:
+            os.close(folder)
+
+
+def _remove(location: str, *, is_folder: bool) -> None:
+    if not is_folder:
+        os.unlink(location)
+        return
+    os.chmod(location, 0o700)
+    remove_folder(location)
+    if os.path.lexists(location):
+        raise OSError(f"{location} cannot be removed")
+
+
+def _attributes_of(location: str) -> set[str]:
+    with suppress(OSError):  # the file system has none
+        return set(os.listxattr(location, follow_symlinks=False))
+    return set()
+
+
+# -- users ----------------------------------------------------------------------------------------------
+#
+# Finds out whether any process still reaches a folder that was renamed.
+#
+# No path that a process knows leads there any more. So it needs what it has held since: a current or root
+# directory, a descriptor, a memory map or a mount. /proc shows each of them under the folder's new name.
+#
+# A child inherits these, and its parent may end before it is asked. So the processes are listed until no new
+# one appears. One that hides its entries, as `ssh-agent` does, counts as a user if the run may have started
+# it: it is ours, is younger than the folder, and its parent is ours or may have adopted it. A login is not.
+#
+# This module reads /proc, and sleeps.
+
+PAUSE_S = 0.01
+MAX_ROUNDS = 100  # a killed worker needs a moment to end
+_STATE, _PARENT, _START = 0, 1, 19  # fields of /proc/PID/stat, counted from the state
+
+
+def can_see_users() -> bool:
+    """Whether this system has a /proc that shows this process and its descendants."""
+    with suppress(OSError):
+        return sys.platform == "linux" and os.readlink("/proc/self") == str(os.getpid())
+    return False
+
+
+def uptime_s() -> float:
+    """Return the time on the clock by which /proc dates processes."""
+    return time.clock_gettime(getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC))
+
+
+def becomes_unused(name: str, used_since_s: float) -> bool:
+    """Wait briefly until no process reaches a folder, and return whether none does.
+
+    Args:
+        name: It is the folder's name. No other path may contain it.
+        used_since_s: The folder's run began at this `uptime_s`.
+    """
+    cleared: set[str] = set()
+    for _ in range(MAX_ROUNDS):
+        unknown = _processes() - cleared
+        if not unknown:
+            return True
+        users = {pid for pid in unknown if _may_reach(pid, os.fsencode(name), used_since_s)}
+        cleared |= unknown - users
+        if users:
+            time.sleep(PAUSE_S)
+    return False
+
+
+def _processes() -> set[str]:
+    return set(filter(str.isdigit, os.listdir("/proc")))
+
+
+def _may_reach(pid: str, name: bytes, used_since_s: float) -> bool:
+    try:
+        try:
+            return _reaches(Path("/proc", pid), name)
+        except PermissionError:
+            return _may_be_of_run(Path("/proc", pid), used_since_s)
+    except (FileNotFoundError, ProcessLookupError, PermissionError):  # it has ended, or is another user's
+        return False
+
+
+def _reaches(process: Path, name: bytes) -> bool:
+    if _is_zombie(process):
+        return False
+    try:
+        if name in (process / "mountinfo").read_bytes():
+            return True
+    except PermissionError:
+        raise
+    except OSError:  # it has left its namespaces, which follows the closing of its files
+        return False
+    descriptors = [f"fd/{number}" for number in os.listdir(process / "fd")]
+    for link in ("cwd", "root", *descriptors):
+        with suppress(FileNotFoundError):  # closed meanwhile
+            if name in os.readlink(os.fsencode(f"{process}/{link}")):
+                return True
+    return name in (process / "maps").read_bytes()
+
+
+def _may_be_of_run(process: Path, used_since_s: float) -> bool:
+    fields = _fields(process)
+    began_by_s = (int(fields[_START]) + 1) / os.sysconf("SC_CLK_TCK")
+    if began_by_s < used_since_s or not _is_ours(process):
+        return False
+    parent = int(fields[_PARENT])
+    try:
+        return _is_ours(process.with_name(str(parent))) or parent in _ancestors()
+    except OSError:  # the parent has just ended, or is hidden
+        return True
+
+
+def _is_ours(process: Path) -> bool:
+    return f"\nUid:\t{os.getuid()}\t".encode() in (process / "status").read_bytes()
+
+
+def _ancestors() -> list[int]:
+    """Return those of this process. Besides its descendants, only they adopt its orphans."""
+    ancestors = [os.getppid()]
+    while ancestors[-1] > 1:
+        ancestors.append(int(_fields(Path("/proc", str(ancestors[-1])))[_PARENT]))
+    return ancestors
+
+
+def _is_zombie(process: Path) -> bool:
+    return _fields(process)[_STATE] == b"Z"
+
+
+def _fields(process: Path) -> list[bytes]:
+    return (process / "stat").read_bytes().rpartition(b")")[2].split()

@@ -9,7 +9,7 @@ import pytest
 from mapreduce.engines.protocol.messages import Finished
 from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import JobRecord
-from mapreduce.engines.ring.leader.activity import MAX_OPEN, Activity
+from mapreduce.engines.ring.leader.leader_counts import MAX_OPEN, Activity
 from mapreduce.reports.traces.event_kinds import ROUTINE_KINDS
 from membership.bounds import NodeId
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan

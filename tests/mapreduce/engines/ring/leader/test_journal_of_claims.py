@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mapreduce.reports.traces.replay import Replay
+from mapreduce.reports.traces.analysis import Replay
 from mapreduce.reports.traces.trace import AttemptRecord, StageTrace
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 

@@ -6,7 +6,7 @@ import pytest
 
 from mapreduce.engines.protocol import messages as m
 from mapreduce.engines.protocol.outcome import Failure
-from mapreduce.engines.ring.leader.missing_inputs import MAX_TRIES
+from mapreduce.engines.ring.leader.suitability import MAX_TRIES
 from membership.bounds import NodeId
 from tests.mapreduce.engines.ring.leader.test_stage_run import BALLOT, CONFIG, A, B, Table, granted
 

@@ -8,7 +8,7 @@ import pytest
 
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.protocol.record import JobRecord
-from mapreduce.engines.ring.leader.runtime_limit import RuntimeLimit
+from mapreduce.engines.ring.leader.leader import RuntimeLimit
 from tests.mapreduce.fake_swarm import FakeSwarm, node, plan
 
 HOUR_S = 3600.0

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from mapreduce.engines.ring.replicas.losses import Losses
+from mapreduce.engines.ring.leader.inventories import Losses
 
 A, B = (0, 1), (0, 2)
 NOTHING: frozenset[tuple[int, int]] = frozenset()

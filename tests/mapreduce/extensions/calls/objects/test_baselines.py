@@ -6,7 +6,7 @@ from queue import SimpleQueue
 
 import pytest
 
-from mapreduce.extensions.calls.objects import baselines
+from mapreduce.extensions.calls.objects import registry as registry_module
 from mapreduce.extensions.calls.objects.agents import Agent
 from mapreduce.extensions.calls.objects.questions import Request, Trace
 from mapreduce.extensions.calls.objects.registry import Registry
@@ -62,7 +62,7 @@ def test_an_event_that_a_call_has_set_and_the_script_has_cleared_is_news():
 
 
 def test_comparing_ends_when_it_becomes_costly(monkeypatch):
-    monkeypatch.setattr(baselines, "MAX_COMPARED_BYTES", 10)
+    monkeypatch.setattr(registry_module, "MAX_COMPARED_BYTES", 10)
     registry = sharing(CONTEXT.Event())
     for _ in range(10):
         registry.baselines.compare()

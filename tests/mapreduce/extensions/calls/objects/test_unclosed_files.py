@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.extensions.calls.objects import unclosed_files
-from mapreduce.extensions.calls.objects.unclosed_files import note_acquired, note_released
+from mapreduce.extensions.calls.objects import handles
+from mapreduce.extensions.calls.objects.handles import note_acquired, note_released
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.working_folder import WorkingFolder
 
@@ -19,8 +19,8 @@ pytestmark = pytest.mark.skipif(not os.path.isdir("/proc/self/fd"), reason="it n
 def warned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[str]:
     folder = WorkingFolder(str(tmp_path), SharedPaths("/project", ("log",)), "", {})
     texts: list[str] = []
-    monkeypatch.setattr(unclosed_files, "current_folder", lambda: folder)
-    monkeypatch.setattr(unclosed_files, "warn", lambda text, **_: texts.append(text))
+    monkeypatch.setattr(handles, "current_folder", lambda: folder)
+    monkeypatch.setattr(handles, "warn", lambda text, **_: texts.append(text))
     (tmp_path / "log").touch()
     return texts
 

@@ -20,7 +20,7 @@ from mapreduce.records.columns import has_arrow
 from mapreduce.records.columns.typed_folders import StoredFolders, new_folders
 from mapreduce.records.outputs import part_layouts
 from mapreduce.records.outputs.cells import csv_lines
-from mapreduce.records.readers.escaped_cells import unescaped_text
+from mapreduce.records.readers.tables import unescaped_text
 from mapreduce.system.work_directory import WorkDirectory
 
 Row = dict[str, Any]

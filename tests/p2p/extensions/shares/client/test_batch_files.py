@@ -6,7 +6,7 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 from mapreduce.system.sharing.lazy_share import LazyShare
-from p2p.extensions.calls.client.batch_files import BatchFiles
+from p2p.extensions.calls.client.batches import BatchFiles
 
 
 def test_batch_repeats_all_batches_in_which_its_call_was_interrupted():

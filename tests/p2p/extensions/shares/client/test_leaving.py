@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from p2p.extensions.shares.client.leaving import LostCalls
 from p2p.extensions.shares.client.ledger import Ledger, Version
+from p2p.extensions.shares.client.ring_share import LostCalls
 from p2p.messages.shares import ABSENT, FOLDER, Author, Writer
 
 WHOLE, LOST, HALF = 1, 2, 3  # batches: one has ended, one has no outcome, and one has that of its first call

@@ -11,7 +11,7 @@ from click.testing import CliRunner
 
 from p2p.cli import cli
 from p2p.client.trash import stores
-from p2p.extensions.shares.client.deletions import Deletions
+from p2p.extensions.shares.client.storing import Deletions
 from p2p.messages import shares as q
 from tests.p2p.extensions.shares.client.laptop import A, batch, deleted, digest, edited, file, folder, task
 

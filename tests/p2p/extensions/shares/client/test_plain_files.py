@@ -16,8 +16,7 @@ from mapreduce.errors import InputError
 from mapreduce.system.changes import stamps, writers
 from mapreduce.system.sharing import watcher
 from mapreduce.system.sharing.paths import shared_paths
-from p2p.extensions.shares.client.manifest import Manifest
-from p2p.extensions.shares.client.plain_files import PlainFiles
+from p2p.extensions.shares.client.manifest import Manifest, PlainFiles
 from p2p.messages.shares import Entry
 
 FOLDERS = ("a", "b", "data", "env", ".hidden", "__pycache__")

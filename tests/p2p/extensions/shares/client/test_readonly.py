@@ -18,10 +18,10 @@ from mapreduce.system.changes import locks
 from mapreduce.system.sharing import readonly_disk
 from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.sharing.readonly_paths import readonly_paths, with_readonly
-from p2p.extensions.shares.client.large_share import remedy_for_size, warning_of_size
 from p2p.extensions.shares.client.manifest import Delta, Manifest
-from p2p.extensions.shares.client.readonly import shown, source
+from p2p.extensions.shares.client.readonly import server, source
 from p2p.extensions.shares.client.readonly.readers import Readers
+from p2p.extensions.shares.client.ring_share import remedy_for_size, warning_of_size
 from p2p.messages import readonly as r
 from p2p.messages import shares as q
 from tests.p2p.extensions.calls.test_call_log import Watched
@@ -172,7 +172,7 @@ def test_a_write_through_another_hard_link_is_seen(serve, other_name):
 
 
 def test_submits_share_the_work_once_many_names_must_be_polled(serve, monkeypatch):
-    monkeypatch.setattr(shown, "MAX_POLLED", 2)
+    monkeypatch.setattr(server, "MAX_POLLED", 2)
     os.link("data/a", "data/other")
     served = serve()
     served.node("data/a")
@@ -241,7 +241,7 @@ def test_what_a_peer_still_knows_after_a_submit_is_true(serve, monkeypatch, seed
     if way == "no events":
         monkeypatch.setattr("mapreduce.system.sharing.events.sys.platform", "darwin")
     if way == "little memory":
-        monkeypatch.setattr(shown, "MAX_NOTED", 3)
+        monkeypatch.setattr(server, "MAX_NOTED", 3)
     chance = random.Random(seed)
     served = serve()
     known = {}

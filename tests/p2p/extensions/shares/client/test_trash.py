@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from p2p.cli import cli
-from p2p.client.trash import bounds, runs, stores
+from p2p.client.trash import pool_trash, runs, stores
 from p2p.messages import shares as q
 from tests.p2p.extensions.shares.client.laptop import A, Laptop, deleted, digest, edited, file, folder, task
 
@@ -136,7 +136,7 @@ def test_a_lost_item_fails_the_restore_but_not_the_others(laptop):
 
 
 def test_a_restore_does_not_push_its_own_run_out_of_the_trash(laptop, monkeypatch):
-    monkeypatch.setattr(bounds, "MAX_BYTES", 8)
+    monkeypatch.setattr(pool_trash, "MAX_BYTES", 8)
     for name in "abc":
         (laptop.out / name).write_text(name)
         laptop.harvest(A, task(0), file(f"out/{name}", "new", base=name))

@@ -12,7 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2p.client.trash import bounds, pool_trash
+from p2p.client.trash import pool_trash
 from p2p.client.trash.journal import Run, all_runs
 from p2p.client.trash.pool_trash import Trash
 from p2p.client.trash.runs import OpenRun
@@ -54,7 +54,7 @@ class History:
         self.day = 0
         self.free_bytes = 1 << 30
         monkeypatch.setenv("XDG_STATE_HOME", str(top / "state"))
-        monkeypatch.setattr(bounds, "MAX_BYTES", BOUND)
+        monkeypatch.setattr(pool_trash, "MAX_BYTES", BOUND)
         monkeypatch.setattr(
             "shutil.disk_usage", lambda _: SimpleNamespace(free=self.free_bytes, total=1 << 40)
         )
@@ -169,7 +169,7 @@ def test_the_bounds_hold_and_take_no_recent_original_in_silence(tmp_path, monkey
     assert min(seen[event] for event in ("age", "size", "room", "warning")) >= 5
 
 
-def prune_the_current_run(loads, current, now, surplus=bounds.surplus):
+def prune_the_current_run(loads, current, now, surplus=pool_trash.surplus):
     return surplus(loads, replace(current, name="another"), now)
 
 
@@ -181,9 +181,9 @@ def remove_in_silence(_trash, loads, _reason):
 @pytest.mark.parametrize(
     ("owner", "name", "mistake", "finding"),
     [
-        (bounds, "surplus", prune_the_current_run, "the current run lost an original"),
-        (bounds, "surplus", lambda *_: [], "the trash is too"),
-        (bounds, "for_room", lambda loads, *_: loads, "for nothing"),
+        (pool_trash, "surplus", prune_the_current_run, "the current run lost an original"),
+        (pool_trash, "surplus", lambda *_: [], "the trash is too"),
+        (pool_trash, "for_room", lambda loads, *_: loads, "for nothing"),
         (Run, "is_locked", lambda _: False, "another process's pool"),
         (Trash, "_remove", remove_in_silence, "in silence"),
     ],
@@ -197,9 +197,11 @@ def test_the_histories_find_a_planted_mistake(tmp_path, monkeypatch, owner, name
 def test_another_projects_bins_go_by_age_alone_and_take_none_of_this_projects_room():
     now = 100 * DAY_S
 
-    def filled(name: str, project: str, days: int) -> bounds.BinUse:
-        return bounds.BinUse(Run("/state", name, project).originals, now - days * DAY_S, bounds.MAX_BYTES)
+    def filled(name: str, project: str, days: int) -> pool_trash.BinUse:
+        return pool_trash.BinUse(
+            Run("/state", name, project).originals, now - days * DAY_S, pool_trash.MAX_BYTES
+        )
 
     kept = [filled("a", "/other", 1), filled("b", "/other", 2), filled("c", "/this", 3)]
     beyond = [filled("d", "/this", 4), filled("e", "/other", 8)]
-    assert bounds.surplus([*kept, *beyond], Run("/state", "current", "/this"), now) == beyond
+    assert pool_trash.surplus([*kept, *beyond], Run("/state", "current", "/this"), now) == beyond

@@ -14,21 +14,21 @@ from unittest.mock import Mock
 import pytest
 from msgspec.structs import replace
 
-from p2p.extensions.shares.peer.kept import disk_paths, folder_reuse, shelf, users
+from p2p.extensions.shares.peer.kept import folder_reuse, shelf
 from p2p.files.blobs.cache import IDLE_LIMIT_S
 from p2p.messages import shares as s
 from p2p.messages.stock import digests_of, equal_buckets, unconfirmed
 from tests.p2p.extensions.shares.peer.played import KEPT_BYTES, SHARE, PlayedPeer
 
-pytestmark = pytest.mark.skipif(not users.can_see_users(), reason="only Linux keeps folders")
+pytestmark = pytest.mark.skipif(not folder_reuse.can_see_users(), reason="only Linux keeps folders")
 
 FILES = {"a": b"one", "in/b": b"two", "in/deep/c": b"three"}
 
 
 @pytest.fixture(autouse=True)
 def only_this_process(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(users, "_processes", lambda: {str(os.getpid())})
-    monkeypatch.setattr(users, "MAX_ROUNDS", 2)
+    monkeypatch.setattr(folder_reuse, "_processes", lambda: {str(os.getpid())})
+    monkeypatch.setattr(folder_reuse, "MAX_ROUNDS", 2)
 
 
 def manifest(peer: PlayedPeer, files: dict[str, bytes]) -> list[s.Entry]:
@@ -227,7 +227,7 @@ def test_a_file_is_read_for_its_digest_only_once(peer, entries, monkeypatch):
     end_run(peer)
     begin_run(peer, entries)
     (peer.root / "a").read_bytes()
-    monkeypatch.setattr(disk_paths, "digest_of", None)
+    monkeypatch.setattr(folder_reuse, "digest_of", None)
     end_run(peer)
     assert begin_run(peer, entries) == []
 
@@ -261,7 +261,7 @@ def test_a_folder_that_a_process_still_reaches_is_not_kept(peer, entries, monkey
     with ExitStack() as held:
         if hold == "directory":
             stray = held.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE, cwd=peer.root / "in"))
-            monkeypatch.setattr(users, "_processes", lambda: {str(stray.pid)})
+            monkeypatch.setattr(folder_reuse, "_processes", lambda: {str(stray.pid)})
         elif hold == "descriptor" or sys.version_info < (3, 13):
             held.enter_context((peer.root / "a").open("r+b"))
         else:
@@ -321,10 +321,13 @@ def test_kept_files_count_as_room(peer, entries):
 def test_a_process_that_hides_its_files_counts_if_the_run_may_have_started_it(
     monkeypatch, is_younger, is_of_login, is_user
 ):
-    monkeypatch.setattr(users, "_reaches", Mock(side_effect=PermissionError))
-    before_s = users.uptime_s()
+    monkeypatch.setattr(folder_reuse, "_reaches", Mock(side_effect=PermissionError))
+    before_s = folder_reuse.uptime_s()
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as hidden:
-        monkeypatch.setattr(users, "_processes", lambda: {str(hidden.pid)})
+        monkeypatch.setattr(folder_reuse, "_processes", lambda: {str(hidden.pid)})
         if is_of_login:  # its parent is another user's
-            monkeypatch.setattr(users, "_is_ours", lambda process: process.name == str(hidden.pid))
-        assert users.becomes_unused("kept-1", before_s if is_younger else users.uptime_s() + 1) != is_user
+            monkeypatch.setattr(folder_reuse, "_is_ours", lambda process: process.name == str(hidden.pid))
+        assert (
+            folder_reuse.becomes_unused("kept-1", before_s if is_younger else folder_reuse.uptime_s() + 1)
+            != is_user
+        )

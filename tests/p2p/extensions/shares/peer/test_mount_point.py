@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from contextlib import ExitStack
 
-from p2p.extensions.shares.peer.mount_point import mount_point, remove_left_mount_point
+from p2p.extensions.shares.peer.host_links import mount_point, remove_left_mount_point
 
 
 def test_a_mount_point_goes_with_its_last_user(tmp_path):

@@ -22,7 +22,7 @@ from mapreduce.extensions.calls.collected_output import CollectedOutput
 from mapreduce.extensions.calls.first_look import look_around
 from mapreduce.extensions.calls.objects.registry import Registry
 from mapreduce.extensions.stand_in import first_call
-from mapreduce.extensions.stand_in.counters import Counters
+from mapreduce.extensions.stand_in.first_call import Counters
 from mapreduce.extensions.stand_in.wrapping import FirstCall, PoolRequest
 from mapreduce.tasks.child import shared_folder
 from mapreduce.tasks.noticing import surroundings
