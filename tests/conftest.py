@@ -14,7 +14,6 @@ import re
 import signal
 import sys
 import tempfile
-from pathlib import Path
 from unittest import mock
 
 import pytest
@@ -39,16 +38,6 @@ def pytest_collection():
         gc.collect()
         gc.freeze()
         gc.enable()
-
-
-@pytest.hookimpl(tryfirst=True)  # before `-m` selects
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Function]) -> None:
-    """In a run of the whole suite, count the longer tests as slow. A run of some paths keeps them."""
-    listed = Path(__file__).with_name("longer_tests.txt")
-    if config.args_source is config.ArgsSource.TESTPATHS and listed.exists():
-        from tests import longer_tests
-
-        longer_tests.mark(items, longer_tests.parsed(listed.read_text("utf-8")))
 
 
 def pytest_make_parametrize_id(val: object, argname: str) -> str | None:

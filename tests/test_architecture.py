@@ -305,6 +305,7 @@ def package_of(module: str) -> str:
     return module.partition(".")[0]
 
 
+@pytest.mark.slow
 def test_the_product_imports_neither_tools_nor_tests() -> None:
     assert offenders(MODULES, lambda _, found: package_of(found.module) in ("tools", "tests")) == []
 
@@ -349,6 +350,7 @@ def is_between(module: str, found: Import, source: str, target: str) -> bool:
     return f"{module}.".startswith(f"{source}.") and f"{found.module}.".startswith(f"{target}.")
 
 
+@pytest.mark.slow
 def test_folders_import_only_those_below_them() -> None:
     def is_unnamed(module: str, found: Import) -> bool:
         is_named = not found.at_import and any(is_between(module, found, *ends) for ends in UPWARD)
@@ -357,6 +359,7 @@ def test_folders_import_only_those_below_them() -> None:
     assert offenders(MODULES, is_unnamed) == []
 
 
+@pytest.mark.slow
 def test_each_named_upward_import_exists() -> None:
     upward = [(module, found) for module in MODULES for found in imports(module) if is_upward(module, found)]
     assert [ends for ends in UPWARD if not any(is_between(*one, *ends) for one in upward)] == []
@@ -374,6 +377,7 @@ def test_no_circle_of_imports_has_more_than_60_files() -> None:
     assert len(largest) <= 60, sorted(largest)
 
 
+@pytest.mark.slow
 def test_pure_modules_touch_nothing_but_their_arguments() -> None:
     assert [f"{module}, {found}" for module in PURE for found in impurities(SOURCES[module])] == []
 
@@ -416,6 +420,8 @@ def test_code_in_a_users_process_does_not_import_secrets() -> None:
     assert offenders(in_users_process, lambda _, found: found.module == "secrets") == []
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 def test_pickles_are_opened_in_child_processes_only() -> None:
     opening = {
         name
@@ -487,6 +493,7 @@ def test_a_submission_starts_without_what_it_does_not_need() -> None:
         assert not reached(module).intersection(NOT_FOR_A_SUBMISSION), module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "unwanted"),
     [("mapreduce.tasks.child.main", NOT_FOR_A_PEER), ("p2p.client.swarm", NOT_FOR_A_SUBMISSION)],
@@ -503,6 +510,7 @@ def test_the_list_of_impure_modules_names_modules_that_exist() -> None:
     assert [name for name in SHELL if name not in MODULES] == []
 
 
+@pytest.mark.slow
 def test_the_list_of_impure_modules_names_no_pure_ones() -> None:
     def touches(module: str) -> bool:
         return any(i.module in SHELL for i in imports(module)) or any(impurities(SOURCES[module]))

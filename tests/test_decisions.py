@@ -43,6 +43,7 @@ MAY_INSPECT = {
 }
 
 
+@pytest.mark.slow
 def test_the_place_where_jobs_run_is_asked_only_through_its_engine() -> None:
     found = [
         f"{module}, {place}"
@@ -133,6 +134,7 @@ def readers_of_own_words(sources: dict[str, str]) -> dict[str, str]:
     return {module: phrase for module, phrase in sought if written.count(phrase) > searches[phrase]}
 
 
+@pytest.mark.slow
 def test_no_decision_depends_on_the_words_of_our_own_messages() -> None:
     readers = readers_of_own_words(SOURCES)
     assert {module: phrase for module, phrase in readers.items() if module not in MAY_READ_WORDS} == {}
@@ -161,6 +163,7 @@ MAY_SEARCH_MESSAGES = {
 }
 
 
+@pytest.mark.slow
 def test_no_decision_searches_the_text_of_an_event_a_warning_or_an_error() -> None:
     searching = {module for module, source in SOURCES.items() if _SEARCH_IN_MESSAGE.search(source)}
     assert searching == MAY_SEARCH_MESSAGES.keys()

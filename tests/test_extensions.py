@@ -77,7 +77,6 @@ def test_a_seam_imports_an_extension_only_when_it_is_called() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_copy_without_extensions_runs_a_job_and_a_dataset_although_the_leader_dies(tmp_path: Path) -> None:
     copy, project = tmp_path / "site-packages", tmp_path / "project"
     for package in PACKAGES:

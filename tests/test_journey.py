@@ -126,6 +126,7 @@ class Journey:
         return leader
 
 
+@pytest.mark.slow
 def test_the_messages_of_the_page_arrive_in_its_order(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

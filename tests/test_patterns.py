@@ -32,7 +32,6 @@ def terminal(tmp_path, tmp_path_factory):
         yield opened
 
 
-@pytest.mark.gate
 def test_the_patterns_print_exactly_what_is_shown_and_pass_their_tests(terminal):
     shown = dict(exchanges_of(PATTERNS))
     assert shown

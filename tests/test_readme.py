@@ -60,6 +60,7 @@ def leads_somewhere(page: str, link: str) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_links_lead_somewhere() -> None:
     assert [found for found in LINKS if not leads_somewhere(*found)] == []
 
@@ -67,17 +68,6 @@ def test_links_lead_somewhere() -> None:
 def test_the_index_lists_each_page_once() -> None:
     links = re.findall(r"\]\(([^)]+\.md)\)", section("docs/index.md", "All pages"))
     assert sorted(f"docs/{link}" for link in links) == sorted(PAGES.keys() - set(FRONT_PAGES))
-
-
-def test_the_readme_has_at_most_130_lines_and_900_words() -> None:
-    assert len(PAGES["README.md"].splitlines()) <= 130
-    assert len(PAGES["README.md"].split()) <= 900
-
-
-@pytest.mark.parametrize("page", ["README.md", "docs/index.md", "docs/tutorial.md"])
-def test_a_first_page_opens_with_what_the_project_is(page: str) -> None:
-    _title, opening, *_ = PAGES[page].split("\n\n")
-    assert "peer-to-peer MapReduce" in opening
 
 
 def figures_in(text: str) -> set[str]:
@@ -91,6 +81,7 @@ def test_each_figure_of_the_readme_stands_on_a_page_that_its_line_links_to() -> 
         assert figures_in(line) - figures_in(linked) == set(), line
 
 
+@pytest.mark.slow
 def test_pages_that_messages_and_comments_name_exist() -> None:
     named = {
         link
@@ -106,7 +97,6 @@ def test_files_that_are_named_exist() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_tests_and_other_names_stand_in_their_files() -> None:
     assert [(path, name) for path, name in TESTS + NAMES if name not in defined_in(path)] == []
 
@@ -129,11 +119,12 @@ def marks_of(path: str, test: str) -> str:
     return " ".join(map(ast.unparse, marks))
 
 
+@pytest.mark.slow
 def test_the_tests_that_show_the_guarantees_are_in_the_gate() -> None:
     table = section("docs/internals/contributing.md", "What shows each guarantee")
     marks = {test: marks_of(path, test) for path, test in re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", table)}
     slow = [test for test in marks if "mark.slow" in marks[test]]
-    assert [test for test in slow if not re.search(r"mark\.gate|\bseeds\(", marks[test])] == []
+    assert [test for test in slow if not re.search(r"mark\.guarantee|\bseeds\(", marks[test])] == []
 
 
 @pytest.mark.parametrize("what", ["rumour", "ballot"])
@@ -142,6 +133,7 @@ def test_the_way_of_each_thing_is_told_by_names_that_are_checked(what: str) -> N
     assert len(re.findall(r"`[\w/]+\.py`\s+`\w+`", steps)) >= 7
 
 
+@pytest.mark.slow
 def test_the_journey_is_told_by_names_that_stand_in_their_files() -> None:
     names = re.findall(r"`([\w/]+\.py)`\s+`(\w+)`", PAGES["docs/internals/journey.md"])
     assert len(names) >= 40

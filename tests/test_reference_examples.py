@@ -119,7 +119,6 @@ def check(example: Example, folder: Path, place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(
     "example", [one for one in EXAMPLES if one.needs != "dask"], ids=lambda one: one.name
 )

@@ -56,10 +56,12 @@ def variables_of(option: click.Option) -> list[str]:
     return [option.envvar] if isinstance(option.envvar, str) else list(option.envvar or ())
 
 
+@pytest.mark.slow
 def test_the_page_has_each_variable_that_the_source_names() -> None:
     assert named_in_source() - INTERNAL - {REFUSED} - set(VARIABLE.findall(PAGE)) == set()
 
 
+@pytest.mark.slow
 def test_the_page_names_no_variable_that_nothing_reads() -> None:
     of_options = {name for option in shown_options() for name in variables_of(option)}
     assert (INTERNAL | set(VARIABLE.findall(PAGE))) - named_in_source() - of_options == set()
@@ -73,6 +75,7 @@ def test_the_page_names_each_option_whose_variable_does_not_follow_from_its_flag
             assert set(variables_of(option)) <= set(VARIABLE.findall(PAGE))
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize(
     ("program", "code"), [("from p2p.cli import main; main()", 2), ("import ringreduce", 1)]
 )

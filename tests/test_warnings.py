@@ -98,6 +98,7 @@ def written() -> str:
     return re.sub(r'"\n\s*f?"', "", "\n".join(SOURCES.values()))
 
 
+@pytest.mark.slow
 def test_each_warning_has_one_class() -> None:
     found = listed(*LISTED)
     assert sorted(printable() - set(found)) == [], "add these to tests/warnings.toml"
@@ -113,6 +114,7 @@ def test_the_page_has_a_section_for_each_class() -> None:
     assert re.findall(r"(?m)^## (.+)", PAGE) == [SECTIONS[one] for one in LISTED if one != "relay"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("one_class", SECTIONS)
 def test_a_section_quotes_only_what_the_product_prints_in_that_class(one_class: str) -> None:
     section = PAGE.split(f"## {SECTIONS[one_class]}\n")[1].split("\n## ")[0]

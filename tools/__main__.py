@@ -21,7 +21,6 @@ _PARTS_OF_OTHERS = (
     "tools.benchmarks.public.rivals",
     "tools.benchmarks.scripts",
     "tools.benchmarks.standard.",
-    "tools.benchmarks.waiting_program",
     "tools.benchmarks.warm_client",
     "tools.chaos.",
     "tools.checks.arm.program",

@@ -13,7 +13,7 @@ permissions:
 jobs:
   check:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ github.event_name == 'workflow_dispatch' && 150 || 40 }}
+    timeout-minutes: ${{ github.event_name == 'workflow_dispatch' && 180 || 20 }}
     steps:
       - uses: actions/checkout@v4
         with:

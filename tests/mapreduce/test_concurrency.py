@@ -79,6 +79,7 @@ def test_a_limit_allows_side_effects_in_fragments_but_no_state() -> None:
     assert "has a setup" in function_of_maps(PlannedStep(mapper=keyed, setup=list, concurrency=2))
 
 
+@pytest.mark.slow
 def test_one_call_runs_at_a_time_and_too_few_slots_are_named_once(capfd: pytest.CaptureFixture[str]) -> None:
     forget_warnings()
     with rr.session(workers=2):

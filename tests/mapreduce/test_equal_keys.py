@@ -105,6 +105,7 @@ def saved(name: str, keys: list[Any], kind: pa.DataType, value: str = "at", star
     return name
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pool", POOLS)
 def test_jobs_group_and_sort_as_a_dict_does_and_the_first_key_stands_for_all(pool: str) -> None:
     for seed, split_bytes in enumerate([40, 1 << 20]):
@@ -123,6 +124,7 @@ def test_jobs_group_and_sort_as_a_dict_does_and_the_first_key_stands_for_all(poo
         assert repr(run(rr.identity, partitioner=TotalOrder())) == repr(pairs)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pool", ["compiled", "numbers", "times"])
 def test_datasets_of_python_rows_group_and_join_as_a_dict_does(pool: str) -> None:
     keys = Random(1).choices(POOLS[pool], k=50)
@@ -154,6 +156,7 @@ def test_a_column_of_numbers_has_the_partitions_and_the_equals_of_its_python_val
         assert all(equal is not None for key, equal in zip(keys, found, strict=True) if key in numbers)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("left_type", "right_type"),
     [
@@ -189,6 +192,7 @@ def test_a_join_of_unlike_columns_matches_exactly_the_equal_numbers(left_type: A
     assert pa.table(table)["k"].type == left_type
 
 
+@pytest.mark.slow
 def test_a_column_that_must_hold_floats_rounds_no_integer() -> None:
     small = rr.read_parquet(saved("small", [1, 2], pa.int64()))
     large = rr.read_parquet(saved("large", [1, 2**53 + 1], pa.int64()))
@@ -212,6 +216,7 @@ def positions_by_key(table: Any) -> Any:
     return pa.table(table).group_by("k", use_threads=False).aggregate([("at", "list")])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kinds", [(pa.int8(), pa.float64(), pa.bool_()), (pa.bool_(), pa.decimal128(20, 2), pa.int64())], ids=str
 )

@@ -74,6 +74,7 @@ assert not gc.isenabled()
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("walk", ["list(running_frames())", "script_waits.wait_of_main_thread()"])
 def test_a_thread_that_ends_while_its_stack_is_read_causes_no_crash(walk: str) -> None:
     subprocess.run([sys.executable, "-c", WITH_ENDING_THREAD.format(walk=walk)], check=True, timeout=60)

@@ -439,6 +439,7 @@ def test_a_job_is_followed_by_a_job_only() -> None:
         Job(lambda line: [(line, 1)]).then(len)  # type: ignore[arg-type]
 
 
+@pytest.mark.slow
 def test_an_input_may_be_a_path(tmp_path: Path) -> None:
     (tmp_path / "in.txt").write_text("a\n")
     with Job(lambda line: [(line, 1)]).run(tmp_path / "in.txt") as result:

@@ -70,7 +70,6 @@ def test_other_collections_of_pairs_are_taken(pairs: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_warning_of_a_worker_is_shown_once_also_by_a_quiet_job(capsys: Any) -> None:
     job = Job(lambda line: [(line, 1)], lambda *_: warn("a worker has a doubt"))
     job.run(lines=["a b", "", "c d"] * 20, workers=2, partitions=3, on_message=lambda _: None).close()

@@ -87,6 +87,7 @@ def test_a_class_is_built_once_for_each_step_of_each_run(monkeypatch: pytest.Mon
         assert (key[2], key[4], count) == (number, label, 50)
 
 
+@pytest.mark.slow
 def test_a_class_that_cannot_be_built_or_called_is_named() -> None:
     class Broken:
         def __init__(self) -> None:

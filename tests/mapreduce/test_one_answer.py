@@ -27,6 +27,7 @@ from mapreduce.tasks.common.orders import ReduceOrder
 from tests.mapreduce.conftest import Place
 from tests.mapreduce.records.values.test_kinds import Colour, Level, Word, looks
 from tests.mapreduce.tasks.attempts.test_attempt import PLENTY, Child, fresh_context, map_order, pairs_of
+from tests.seeds import seeds
 
 __all__ = ["fresh_context"]  # a fixture that holds here, too
 
@@ -108,7 +109,7 @@ VALUES: dict[str, tuple[Callable[[], Any], Callable[[Any, int], None], Callable[
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", seeds(3))
 @pytest.mark.parametrize("name", VALUES)
 def test_splits_memory_and_combiners_change_no_answer(
     name: str, seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

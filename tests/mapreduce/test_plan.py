@@ -88,7 +88,6 @@ def test_each_step_comes_after_all_it_reads_and_ties_keep_the_written_order() ->
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(st.lists(st.sets(st.integers(0, 30), max_size=4), min_size=1, max_size=12), st.randoms())
 def test_any_graph_without_circles_has_an_order(reads: list[set[int]], random: object) -> None:
     names = [f"s{number}" for number in range(len(reads))]
@@ -110,6 +109,7 @@ def test_any_graph_without_circles_has_an_order(reads: list[set[int]], random: o
     assert order == execution_order(steps)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 5), st.integers(0, 5)), max_size=8))
 def test_the_check_agrees_with_the_definition_of_a_job(edges: list[tuple[int, int]]) -> None:
     count = 1 + max((number for edge in edges for number in edge), default=0)

@@ -14,6 +14,7 @@ def fails(line):
     raise ValueError(f"no {line}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "run",
     [lambda: rr.Job(fails).run(lines=["a"], inline=True), lambda: rr.items(["a"]).map(fails).collect()],

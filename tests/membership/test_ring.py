@@ -115,6 +115,7 @@ def test_a_member_of_weight_zero_owns_nothing() -> None:
     assert Ring.of([idle, busy]).peers == (RingPeer(NodeId("busy"), 1, "east"),)
 
 
+@pytest.mark.slow
 def test_owners_do_not_depend_on_the_hash_seed() -> None:
     program = (
         "from membership.ring import Ring, RingPeer\n"
@@ -163,6 +164,7 @@ def test_a_join_moves_keys_to_the_joiner_only(peers: list[RingPeer], name: NodeI
     assert {after[key] for key in KEYS if before[key] != after[key]} <= {name}
 
 
+@pytest.mark.slow
 @given(zoneless_lists, st.data())
 def test_without_zones_a_lost_owner_is_replaced_by_the_next_and_the_others_stay(
     peers: list[RingPeer], data: st.DataObject

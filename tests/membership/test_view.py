@@ -82,7 +82,6 @@ members = st.builds(
 
 @given(st.lists(members, min_size=1, max_size=4))
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_order_in_which_rumours_arrive_does_not_matter(heard: list[Member]) -> None:
     ends = set()
     for order in permutations(heard):

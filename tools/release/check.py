@@ -1,11 +1,12 @@
-"""The release check: the gate, and what the gate leaves out for its time.
+"""The release check: the gate, all slow tests, and the longer checks. It resumes where it has stopped.
 
-    python -m tools.release.check                  # required before a release; at most 100 minutes
-    python -m tools.release.check chaos packages   # only these parts
-    python -m tools.release.check --list           # the command of each part
+    python -m tools.release.check                  # required before a release
+    python -m tools.release.check tests            # all slow tests
+    python -m tools.release.check chaos tests/p2p  # only these parts
+    python -m tools.release.check --list           # each part's verdict, and whether it still holds
 
-The gate runs first and alone, because it makes the environment. Then two parts run at a time, since most
-of them use one core or wait for peers. A failed part does not stop the others.
+A part that has passed runs again only after a change of the files that it covers, or with `--again`. A failed
+part does not stop the others. Several run at a time, since most use one core or wait for peers.
 """
 
 from __future__ import annotations
@@ -19,77 +20,97 @@ import sys
 import time
 from collections.abc import Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-from tools.release.compat.releases import PREVIOUS_COMMIT
 from tools.release.environments import ROOT
+from tools.release.parts import PARTS, Part, slow_tests
+from tools.release.verdicts import Verdict, Verdicts
 
-LOGS = ROOT / "build" / "release"
-_PYTHON = (sys.executable, "-m")
-_PYTEST = (*_PYTHON, "pytest", "-q", "-n", "2", "--dist", "loadfile", "--durations", "20")
-# It uses one core, and fails by itself before 20 minutes have passed.
-_MUTANTS = ("mutants", "--since", PREVIOUS_COMMIT, "--strict", "--count", "40")
-# These depend on the C API, frames, forks or audit events, or show whole jobs. The gate has the others.
-_ON_NEWEST_PYTHON = (
-    "tests/mapreduce/engines/kept",
-    "tests/mapreduce/extensions/calls/test_common_bulk.py",
-    "tests/mapreduce/extensions/calls/test_item_groups.py",
-    "tests/mapreduce/interfaces/datasets/test_slices.py",
-    "tests/mapreduce/extensions/stand_in",
-    "tests/mapreduce/packing/specs",
-    "tests/mapreduce/packing/user_code/test_inherited.py",
-    "tests/mapreduce/packing/user_code/test_library_settings.py",
-    "tests/mapreduce/records/compiled",
-    "tests/mapreduce/records/values",
-    "tests/mapreduce/reports/traces",
-    "tests/mapreduce/system/sharing",
-    "tests/mapreduce/tasks",
-    "tests/p2p/end_to_end/test_two_peers.py",
-)
-# Parts start in this order. The short ones are last, so that no core idles at the end.
-PARTS: Mapping[str, Sequence[str]] = {
-    "gate": ("bash", ".ci/run"),
-    "tests": (*_PYTEST, "-m", "slow and not gate and not thorough"),
-    "mutants": (*_PYTHON, "tools.simulation", *_MUTANTS),
-    "packages": (*_PYTHON, "tools.release"),
-    "newest": ("bash", ".ci/newest-python", "-m", "not slow or gate", *_ON_NEWEST_PYTHON),
-    "spark": (*_PYTHON, "tools.checks.engines", "spark"),
-    "ray": (*_PYTHON, "tools.checks.engines", "ray"),
-    "dask": (*_PYTHON, "tools.checks.engines", "dask"),
-    "table": (*_PYTHON, "tools.chaos", "table", "--runs", "1"),
-    "programs": (*_PYTHON, "tools.release.compat", "programs"),
-    "services": (*_PYTHON, "tools.checks.services"),
-    "races": (*_PYTHON, "tools.checks.shares", "races"),
-    "arm": (*_PYTHON, "tools.checks.arm"),
-    "chaos": (*_PYTHON, "tools.chaos", "ci"),
-    "mac": (*_PYTHON, "tools.checks.mac"),
-}
+AT_A_TIME = 3
 
 
-def run_parts(parts: Mapping[str, Sequence[str]]) -> list[str]:
-    """Run the commands, and return the parts that failed."""
-    LOGS.mkdir(parents=True, exist_ok=True)
-    has_passed = {}
-    if "gate" in parts:
-        has_passed["gate"] = _run_part("gate", parts["gate"])
-    others = {name: command for name, command in parts.items() if name != "gate"}
-    with ThreadPoolExecutor(2) as threads:
-        has_passed.update(zip(others, threads.map(_run_part, others, others.values()), strict=True))
-    return [name for name in parts if not has_passed[name]]
+class Check:
+    """Runs parts in a checkout, and keeps their logs and verdicts in `build/release`."""
 
+    def __init__(self, root: Path, parts: Mapping[str, Part]) -> None:
+        self._root = root
+        self._parts = parts
+        self._verdicts = Verdicts(root, root / "build" / "release")
 
-def _run_part(name: str, command: Sequence[str]) -> bool:
-    """Run a command with its output in a log, and print its verdict and its seconds."""
-    variables = {**os.environ, "CI": "true"}  # Hypothesis then sets no deadlines
-    variables.pop("PYTHONDONTWRITEBYTECODE", None)  # each of thousands of processes would compile all sources
-    log_path = LOGS / f"{name}.log"
-    began_at = time.monotonic()
-    with log_path.open("wb") as log:
-        exit_code = subprocess.call(
-            command, cwd=ROOT, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+    def missing(self) -> list[str]:
+        """Return the parts that have not passed on the files as they are now."""
+        _, tree = self._verdicts.present()
+        return [name for name in self._parts if not self._holds(name, tree)]
+
+    def run(self, names: Sequence[str]) -> list[str]:
+        """Run these parts, and return those that have failed."""
+        has_passed = {name: self._run_part(name) for name in names if self._parts[name].is_alone}
+        others = sorted((name for name in names if name not in has_passed), key=self._shortness)
+        with ThreadPoolExecutor(AT_A_TIME) as threads:
+            has_passed.update(zip(others, threads.map(self._run_part, others), strict=True))
+        return [name for name in names if not has_passed[name]]
+
+    def print_list(self) -> None:
+        """Print each part with its last verdict and its command."""
+        missing = self.missing()
+        for name, part in self._parts.items():
+            state = "not run"
+            if last := self._verdicts.last(name):
+                verdict = "passed" if last.has_passed else "FAILED"
+                changed = ", but has changed since" if last.has_passed and name in missing else ""
+                state = f"{verdict} at {last.commit[:9]} in {last.seconds:.0f} s{changed}"
+            print(f"{name}: {state}\n    {shlex.join(part.command)}")
+
+    def _holds(self, name: str, tree: str) -> bool:
+        part, last = self._parts[name], self._verdicts.last(name)
+        if last is None or not last.has_passed or last.command != list(part.command):
+            return False
+        return self._verdicts.are_equal(last.tree, tree, part.covers)
+
+    def _shortness(self, name: str) -> float:
+        """Start with new and long parts, so that no core idles at the end."""
+        last = self._verdicts.last(name)
+        return -last.seconds if last else -float("inf")
+
+    def _run_part(self, name: str) -> bool:
+        """Run a part with its output in a log, and print and record its verdict."""
+        variables = {**os.environ, "CI": "true"}  # Hypothesis then sets no deadlines
+        variables.pop("PYTHONDONTWRITEBYTECODE", None)  # each of thousands of processes would compile all
+        variables.pop("PYTHONUNBUFFERED", None)  # a test that needs it would fail in a newcomer's shell
+        command = list(self._parts[name].command)
+        self._verdicts.forget(name)
+        commit, tree = self._verdicts.present()
+        log_path = self._verdicts.path(name, ".log")
+        log_path.unlink(missing_ok=True)  # a part of a killed check may still write to it
+        began_at = time.monotonic()
+        with log_path.open("wb") as log:
+            exit_code = subprocess.call(
+                command, cwd=self._root, env=variables, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+            )
+        seconds = time.monotonic() - began_at
+        verdict = Verdict(
+            command=command, commit=commit, tree=tree, has_passed=not exit_code, seconds=seconds
         )
-    verdict = f"FAILED, see {log_path}" if exit_code else "ok"
-    print(f"{name:<9} {time.monotonic() - began_at:5.0f} s  {verdict}", flush=True)
-    return exit_code == 0
+        self._verdicts.record(name, verdict)
+        print(f"{seconds:5.0f} s  {name}  {f'FAILED, see {log_path}' if exit_code else 'ok'}", flush=True)
+        return verdict.has_passed
+
+
+def chosen(parts: Mapping[str, Part], words: Sequence[str]) -> dict[str, Part]:
+    """Return the parts that the words name, or all without words. A folder of tests includes those below it.
+
+    Raises:
+        KeyError: a word names no part.
+    """
+    names = set()
+    for word in words or parts:
+        named = {name for name in parts if name == word or name.startswith(f"{word.rstrip('/')}/")}
+        if not named:
+            raise KeyError(word)
+        names |= named
+    if "system" in parts and any(name.startswith("tests/") for name in names):
+        names.add("system")  # without its programs, tests would be skipped
+    return {name: part for name, part in parts.items() if name in names}
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -99,24 +120,27 @@ def main(arguments: Sequence[str] | None = None) -> int:
         description=__doc__,
         formatter_class=argparse.RawTextHelpFormatter,
     )
-    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; default: all")
-    parser.add_argument("--list", action="store_true", help="only print the commands")
+    names = f"{', '.join(PARTS)}, tests, or a folder of tests"
+    parser.add_argument("parts", nargs="*", metavar="PART", help=f"{names}; default: all")
+    parser.add_argument("--again", action="store_true", help="also run the parts that have passed")
+    parser.add_argument("--list", action="store_true", help="only print the verdicts and commands")
     given = parser.parse_args(arguments)
-    if unknown := [name for name in given.parts if name not in PARTS]:
-        parser.error(f"there is no part {unknown[0]!r}; choose from: {', '.join(PARTS)}")
-    chosen = {name: PARTS[name] for name in given.parts or PARTS}
+    try:
+        parts = chosen(slow_tests() | PARTS, given.parts)
+    except KeyError as unknown:
+        parser.error(f"there is no part {unknown}; choose from: {names}")
+    check = Check(ROOT, parts)
     if given.list:
-        for name, command in chosen.items():
-            print(f"{name:<9} {shlex.join(command)}")
+        check.print_list()
         return 0
-    print(f"each part writes its output to {LOGS}", flush=True)
+    missing = list(parts) if given.again else check.missing()
+    print(f"{len(parts) - len(missing)} of {len(parts)} parts have passed already", flush=True)
     began_at = time.monotonic()
-    failed = run_parts(chosen)
+    failed = check.run(missing)
     print(f"ended after {(time.monotonic() - began_at) / 60:.0f} min")
     if failed:
-        print(f"FAILED; to repeat: {parser.prog} {' '.join(failed)}")
-        return 1
-    return 0
+        print(f"FAILED: {' '.join(failed)}\nThe same command repeats these, and what changes meanwhile.")
+    return 1 if failed else 0
 
 
 if __name__ == "__main__":

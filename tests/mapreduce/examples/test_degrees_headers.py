@@ -25,6 +25,7 @@ def test_words_above_numbers_are_reported(tmp_path: Path, capsys: pytest.Capture
     assert "buyer seller is read as an edge" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_row_numbers_are_refused(tmp_path: Path) -> None:
     with pytest.raises(JobError, match="index=False"):
         nodes(tmp_path / "a", ",source,target\n0,10,20\n")

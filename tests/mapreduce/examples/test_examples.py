@@ -100,6 +100,7 @@ def test_top_words_come_in_order_of_frequency_then_of_letters(books: list[Path],
     assert run(top_words.job(k=33), books) == ranking[:33]
 
 
+@pytest.mark.slow
 def test_top_words_of_less_than_k_words_are_all_of_them(tmp_path: Path) -> None:
     (tmp_path / "few.txt").write_text("b a\na c\nc b\n")
     assert run(top_words.job(), [tmp_path / "few.txt"]) == [("a", 2), ("b", 2), ("c", 2)]
@@ -224,6 +225,7 @@ def test_log_visitors_counts_each_client_once_a_url(logs: list[Path], source: st
     assert dict(run(log_visitors.job, logs, split_bytes=100_000)) == oracle
 
 
+@pytest.mark.slow
 def test_lines_that_are_no_log_lines_are_counted_and_odd_requests_stand_for_themselves(
     tmp_path: Path,
 ) -> None:

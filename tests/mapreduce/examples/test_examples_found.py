@@ -61,6 +61,7 @@ def test_the_url_of_a_request_does_not_depend_on_its_protocol_and_blanks(request
     assert log_hits.url_of(request_line) == url
 
 
+@pytest.mark.slow
 def test_a_byte_that_is_no_utf_8_ends_no_job_over_logs(tmp_path: Path) -> None:
     (tmp_path / "a.log").write_bytes(b'h - - [t] "GET /caf\xe9 HTTP/1.0" 200 5\n')
     with log_hits.job.run([str(tmp_path / "a.log")], output=tmp_path / "out"):
@@ -109,6 +110,7 @@ def test_headers_and_lines_that_are_no_edge_are_counted(line: str) -> None:
     assert task.counters == {"lines left out": 1}
 
 
+@pytest.mark.slow
 def test_orders_are_known_by_their_columns_and_no_column_is_lost(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("Customer_ID, name,date\n1,Ann,2001\n1,Ann,2002\n")
     (tmp_path / "2020.csv").write_text("order_id,customer_id,date\n10,1,2020\n11,7,2020\n")
@@ -148,6 +150,7 @@ def test_fields_of_a_record_may_be_many_and_utf_8() -> None:
     assert crawl_summary.fields_of(BytesIO(fields))["warc-target-uri"] == "http://müller.de/"
 
 
+@pytest.mark.slow
 def test_the_fast_path_for_plain_edges_changes_no_result(monkeypatch: pytest.MonkeyPatch) -> None:
     names = ("1", "n7", "", "#", "é", '"a"', "a b", "Source", "src", "to", "Target", "dst", "DST")
     lines = list(map("".join, itertools.product(names, " \t,;", names, ("", "\t", "\n", " 3"))))

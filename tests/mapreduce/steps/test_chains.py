@@ -11,12 +11,12 @@ from tools.checks.chains.answers import disagreements
 pytestmark = pytest.mark.slow
 
 
-@pytest.mark.parametrize("seed", seeds(range(25)))
+@pytest.mark.parametrize("seed", seeds(8))
 def test_columns_and_plain_python_agree_with_duckdb(seed: int) -> None:
     assert disagreements(seed, None) == []
 
 
-@pytest.mark.parametrize("seed", seeds(range(30, 34)))
+@pytest.mark.parametrize("seed", seeds(2, fixed=30))
 def test_peers_agree_with_duckdb(shared_ring: LocalSwarm, seed: int) -> None:
     assert disagreements(seed, shared_ring) == []
 

@@ -31,6 +31,7 @@ def passed_on(row: dict[str, str]) -> Any:
     yield row
 
 
+@pytest.mark.slow
 def test_undeclared_numbers_are_numbers_behind_any_step_or_mapper(tmp_path: Path, plain: bool) -> None:
     written(tmp_path, a="k,v|1,9|1,100|2,|2, 25", b="k,v,w|1,7,x|2,30,y")
     joined = steps.join("a", "b", "k", reader=Csv(), plain=plain)
@@ -48,6 +49,7 @@ def test_undeclared_numbers_are_numbers_behind_any_step_or_mapper(tmp_path: Path
         assert values(job, tmp_path / "a") == [(100,)]
 
 
+@pytest.mark.slow
 def test_declared_strings_and_real_text_compare_as_text(plain: bool) -> None:
     def largest(reader: Any, lines: str) -> Any:
         job = steps.distinct(reader=reader, plain=plain).then(steps.max("v", plain=plain))
@@ -64,6 +66,7 @@ def test_declared_strings_and_real_text_compare_as_text(plain: bool) -> None:
             largest(Csv(";"), f"v\n{number}")
 
 
+@pytest.mark.slow
 def test_a_code_does_not_lose_its_leading_zero_behind_a_mapper_or_a_join(tmp_path: Path, plain: bool) -> None:
     def coded(row: dict[str, str]) -> Any:
         yield {"zip": row["k"].zfill(5)}

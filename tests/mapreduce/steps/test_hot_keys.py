@@ -75,6 +75,7 @@ def test_spilling_changes_nothing_in_python(
     assert bool(spills) == (how not in ("semi", "anti"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunk_rows", [7, 25])
 @pytest.mark.parametrize("how", HOWS)
 def test_spilling_changes_nothing_on_columns(how: str, chunk_rows: int, spills: list[SpilledBlocks]) -> None:

@@ -73,7 +73,6 @@ def own_side_files(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("typed", [False, True])
 @pytest.mark.parametrize("how", ["inner", "left", "right", "outer", "anti"])
 def test_two_steps_are_joined_on_keys_with_different_names(how: str, typed: bool) -> None:

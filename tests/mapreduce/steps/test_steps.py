@@ -71,6 +71,7 @@ def test_a_join_of_parquet_and_csv_agrees_with_sql(tmp_path: Path, plain: bool, 
     assert Counter((row["k"], row["v"], row["v_right"]) for row in found) == expected
 
 
+@pytest.mark.slow
 @both_forms
 def test_steps_pass_their_column_names_on(plain: bool) -> None:
     graph = {
@@ -98,6 +99,7 @@ def test_a_mapper_may_reuse_its_dict() -> None:
     assert pairs(steps.count("word", mapper=words), lines="a b a") == [("a", 2), ("b", 1)]
 
 
+@pytest.mark.slow
 @both_forms
 def test_only_the_final_sum_must_be_in_range(plain: bool) -> None:
     job = steps.sum("n", reader=Csv(types={"n": int}, multiline=False), plain=plain)

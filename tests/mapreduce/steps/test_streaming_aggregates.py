@@ -39,6 +39,7 @@ def results(operation: Aggregate, states: list[pa.Table]) -> list[tuple[Any, ...
     return [tuple(row.values()) for table in tables for row in table.to_pylist()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [1, 10_000, 1 << 30])
 def test_every_function_is_exact_however_often_memory_is_full(
     size_bytes: int, monkeypatch: pytest.MonkeyPatch

@@ -26,6 +26,7 @@ def test_a_count_skips_blank_fields_whatever_else_is_computed(path, more, plain)
     assert Path(f"{path}.out/part-00000").read_text().startswith("2")
 
 
+@pytest.mark.slow
 def test_a_key_that_a_result_turns_into_numbers_is_refused(path):
     read(path, Csv()).aggregate({"n": "count"}, by="code").collect()
     summed = {"sum": ("sum", "code")}
@@ -84,6 +85,7 @@ def test_a_key_that_is_a_date_in_one_file_and_midnight_in_another_is_two_groups(
     assert (groups(files[1:]), groups(files)) == (1, 2)
 
 
+@pytest.mark.slow
 def test_each_step_is_looked_at_once_however_many_paths_lead_to_it(path, monkeypatch):
     rows = read(path, Csv(columns=["code"], types={"code": str}))
     for number in range(10):

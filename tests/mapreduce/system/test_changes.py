@@ -82,6 +82,7 @@ def refuse_all_leases(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(locks, "_may_hold_locks", False)
 
 
+@pytest.mark.slow
 def test_a_closed_file_is_read_once_for_each_kind_of_digest(
     file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

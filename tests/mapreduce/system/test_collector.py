@@ -51,7 +51,6 @@ def unfrozen():
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.usefixtures("unfrozen")
 def test_a_loop_around_collect_frees_the_cycles_of_earlier_rounds() -> None:
     count = 2 * MANY_OBJECTS

@@ -130,6 +130,7 @@ def test_a_cut_ends_by_itself(armed: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert not hook.is_cut()
 
 
+@pytest.mark.slow
 def test_kill_ends_the_process_at_once(tmp_path: Path) -> None:
     armed = tmp_path / "armed"
     armed.write_text("grant.send=kill")

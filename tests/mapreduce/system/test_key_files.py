@@ -226,6 +226,7 @@ def test_a_command_fails_if_it_uses_a_decoy(source: str, fails: bool, tmp_path: 
     assert (ended.returncode, "--side-file shop/prod.env" in ended.stderr) == (fails, fails)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "fails"),
     [("open('shop/account.json')", True), ("glob.glob('shop/*.json')", True), ("glob.glob('shop/*')", False)],

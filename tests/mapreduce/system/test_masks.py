@@ -188,6 +188,7 @@ def test_the_line_about_a_retry_has_no_secrets_or_control_characters(capsys: Any
     assert capsys.readouterr().err == "*** \\x1b]0;a new title\\x07\\x1b[2J\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inline", [True, False])
 def test_a_failure_and_its_report_have_no_secrets_or_control_characters(
     inline: bool, tmp_path: Path, capfd: Any

@@ -28,6 +28,7 @@ def test_every_option_that_takes_a_secret_is_in_the_list() -> None:
     assert variables == SECRET_VARIABLES
 
 
+@pytest.mark.slow
 def test_a_task_its_children_and_its_guard_do_not_see_secrets(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,6 +1,5 @@
 """A function with state gives the rows of a plain loop, also after a fault, or its job says why it cannot."""
 
-import os
 import re
 from collections import Counter
 from contextlib import ExitStack, redirect_stderr
@@ -15,10 +14,8 @@ from tests.mapreduce.tasks.state_programs import FAULTS, Program
 from tests.mapreduce.tasks.state_scripts import HOOKS, REDUCERS, TASKS, Script
 from tests.seeds import seeds
 
-FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
 OF_ROWS = ("constant", "header", "previous row", "window", "joined lines")
 QUICK_SEEDS = 4
-MANY_SEEDS = range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 500)
 SEEDS_OF_SESSION = 25
 
 
@@ -53,19 +50,21 @@ def check_embedded(seed, folder, monkeypatch):
     check(program, folder, workers=program.workers)
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @pytest.mark.parametrize("seed", range(2 * len(FAULTS)))
 def test_one_fault_leaves_the_answer_of_plain_python(seed, folder, monkeypatch):
     check_embedded(seed, folder, monkeypatch)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED + 12, FIRST_SEED + 372)))
+@pytest.mark.parametrize("seed", seeds(30, fixed=12))
 def test_so_it_does_for_many_programs(seed, folder, monkeypatch):
     check_embedded(seed, folder, monkeypatch)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 90)))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_so_it_does_on_a_ring(seed, folder, shared_ring):
     check(Program.drawn(seed, [one for one in FAULTS if one != "lost output"]), folder, on=shared_ring)
 
@@ -200,12 +199,15 @@ def on_three_peers(modules):
 
 @pytest.mark.usefixtures("checkout_stays_here")
 class TestEmbedded:
+    @pytest.mark.slow
     @pytest.mark.parametrize("seed", range(QUICK_SEEDS))
     def test_state_behaves_as_in_a_plain_loop(self, seed, sessions, tmp_path):
         sessions.check(seed, tmp_path)
 
     @pytest.mark.slow
-    @pytest.mark.parametrize("seed", seeds(MANY_SEEDS, found_bugs=(20066, 20953, 21321, 21380, 21997, 30490)))
+    @pytest.mark.parametrize(
+        "seed", seeds(25, fixed=4, found_bugs=(20066, 20953, 21321, 21380, 21997, 30490))
+    )
     def test_so_it_does_in_many_scripts(self, seed, sessions, tmp_path):
         sessions.check(seed, tmp_path)
 
@@ -213,6 +215,6 @@ class TestEmbedded:
 @pytest.mark.slow
 @pytest.mark.usefixtures("checkout_stays_here")
 class TestOnThreePeers:
-    @pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 100)))
+    @pytest.mark.parametrize("seed", seeds(2))
     def test_state_behaves_as_in_a_plain_loop(self, seed, on_three_peers, modules, tmp_path):
         check_script(Script.drawn(seed, has_peers=True), on_three_peers, 3, tmp_path, modules)

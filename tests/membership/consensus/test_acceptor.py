@@ -292,7 +292,6 @@ def saves_first(effects: Sequence[RegisterEffect]) -> bool:
 
 @given(st.lists(requests, max_size=30))
 @pytest.mark.slow
-@pytest.mark.gate
 def test_whatever_is_asked_promises_only_grow_and_are_saved_before_they_are_said(
     asked: list[Request],
 ) -> None:
@@ -313,7 +312,6 @@ def test_whatever_is_asked_promises_only_grow_and_are_saved_before_they_are_said
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(st.lists(requests, max_size=20))
 def test_a_restarted_acceptor_is_the_one_that_stopped(asked: list[Request]) -> None:
     disk = Disk()

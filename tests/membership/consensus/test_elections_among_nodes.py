@@ -67,6 +67,7 @@ def test_a_leader_that_is_well_is_never_replaced() -> None:
     assert sum(len(host.told(Leads)) for host in bench.hosts) == 1
 
 
+@pytest.mark.guarantee
 def test_a_dead_leader_is_replaced_once_by_the_next_in_rank_within_the_stated_time() -> None:
     bench = job_bench()
     bench.propose(0, append("a"), JOB)

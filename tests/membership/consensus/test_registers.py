@@ -58,6 +58,7 @@ def test_a_key_that_our_acceptor_votes_for_can_be_used_after_a_restart() -> None
     assert bench.log(2) == "a"
 
 
+@pytest.mark.slow
 def test_registers_do_not_mix() -> None:
     bench = Bench(3)
     for key in ("x", "y"):

@@ -30,7 +30,7 @@ def between(*pairs: tuple[int, int]) -> frozenset[frozenset[str]]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 @pytest.mark.parametrize(("config", "promise_s"), [(LOCAL, 0.6), (LAN, 2.0)], ids=["local", "lan"])
 @pytest.mark.parametrize("count", [2, 3, 4, 8, 16])
 def test_a_killed_process_is_known_dead_to_all_soon(count: int, config: SwimConfig, promise_s: float) -> None:

@@ -173,6 +173,7 @@ def test_islands_that_hold_each_other_for_dead_heal_by_themselves() -> None:
     assert healed_in < 3 * LAN.reconnect_period_s
 
 
+@pytest.mark.slow
 def test_while_islands_heal_the_ring_never_loses_a_living_member_again() -> None:
     cluster = Cluster(9)
     cluster.run(2)

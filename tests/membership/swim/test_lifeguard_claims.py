@@ -175,7 +175,6 @@ def test_false_deaths_from_short_overload_are_mostly_rescued_by_refutation() -> 
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_sick_member_does_not_have_healthy_ones_declared_dead() -> None:
     """The headline of the paper: slow members no longer cause false positives about healthy ones."""
     cluster = Cluster(12, seed=5)
@@ -192,6 +191,7 @@ def test_a_sick_member_does_not_have_healthy_ones_declared_dead() -> None:
     assert cluster.agreed()
 
 
+@pytest.mark.slow
 def test_loss_of_five_in_a_hundred_messages_buries_nobody() -> None:
     cluster = Cluster(16, loss=0.05, seed=6)
     cluster.run(300)

@@ -9,12 +9,12 @@ from membership.swim.effects import MemberDied, MemberSuspected
 from membership.swim.messages import Gossip, Rumour
 from membership.view import Status
 from tests.membership.cluster import Cluster, node, record
+from tests.seeds import seeds
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("config", [LOCAL, LAN], ids=["local", "lan"])
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_a_peer_stopped_for_ten_seconds_comes_back_and_no_other_is_buried(
     config: SwimConfig, seed: int
 ) -> None:

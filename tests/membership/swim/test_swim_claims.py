@@ -172,7 +172,7 @@ def test_a_rumour_dies_out_so_that_a_quiet_group_gossips_nothing() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_the_death_of_a_member_is_known_to_all_within_two_seconds_on_one_machine() -> None:
     """The promise of the LOCAL profile where nothing but silence tells: median for up to 16 peers."""
     for count in (2, 3, 4, 8, 16):

@@ -68,7 +68,6 @@ def believed(beliefs: dict[int, tuple[int, Status]]) -> list[Member]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @settings(deadline=None)
 @given(beliefs, beliefs)
 def test_one_exchange_makes_two_peers_see_the_same_ring(

@@ -41,7 +41,6 @@ def changed(base: MemberTable, steps: list[tuple[int, object]]) -> tuple[Members
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(st.integers(0, 7), changes)
 def test_a_table_over_a_base_holds_what_a_plain_dictionary_would(
     count: int, steps: list[tuple[int, object]]

@@ -174,7 +174,6 @@ def user(tmp_path: Path) -> Iterator[User]:
             own_ring.accept()
 
 
-@pytest.mark.gate
 def test_a_tiny_job_gets_its_faults_and_nothing_of_the_user_is_touched(user: User) -> None:
     code, printed = user.job("--kills", "2")
     assert (code, "PASS: the same answer after 2 faults" in printed) == (0, True)

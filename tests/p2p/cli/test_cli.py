@@ -89,6 +89,7 @@ def test_help_imports_no_command() -> None:
     assert not loaded_by("--help") & {place.partition(":")[0] for place, _ in COMMANDS.values()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [("--help",), ("run", "--help")])
 def test_help_imports_nothing_slow(arguments: tuple[str, ...]) -> None:
     loaded = loaded_by(*arguments)

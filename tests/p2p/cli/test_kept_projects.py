@@ -59,11 +59,13 @@ def without_project(function):
         rr.items(range(2)).map(function, cache="c").count()
 
 
+@pytest.mark.slow
 def test_another_projects_results_are_used_without_a_warning():
     run("first")
     assert run("first") == run("second") == ["cache 'c': reused 2 rows, computed 0"]
 
 
+@pytest.mark.slow
 def test_a_detached_script_belongs_to_its_users_project_and_a_launched_one_to_none(monkeypatch):
     monkeypatch.setenv(LAUNCH_VARIABLE, "job")
     run("second", str)
@@ -73,6 +75,7 @@ def test_a_detached_script_belongs_to_its_users_project_and_a_launched_one_to_no
     assert owners == [[os.path.abspath("first")], []]
 
 
+@pytest.mark.slow
 def test_a_removal_spares_what_another_project_has_stored_also_when_it_is_repeated():
     run("first", str, 2), run("second", abs, 3)
     for removed in (3, 0):
@@ -83,11 +86,13 @@ def test_a_removal_spares_what_another_project_has_stored_also_when_it_is_repeat
     assert (kept("second", *advised).exit_code, stored()) == (0, [])
 
 
+@pytest.mark.slow
 def test_a_version_in_which_both_have_stored_stays_and_one_that_another_has_only_used_goes():
     run("first", str, 2), run("second", str, 3), run("first", abs, 4), run("second", abs, 4)
     assert (kept("first", "--remove", "c").exit_code, stored()) == (2, [3])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("users", "left"), [(["first"], []), (["first", "second"], [2])])
 def test_a_version_without_a_project_stays_if_another_has_used_it(users, left):
     without_project(str)
@@ -101,6 +106,7 @@ def test_a_project_that_has_stored_nothing_yet_is_no_stranger():
     assert (kept("second", "--remove", "c").exit_code, stored()) == (2, [2])
 
 
+@pytest.mark.slow
 def test_a_stranger_removes_all_and_hears_how_many():
     run("first"), run("second", abs, 3)
     done = kept("third", "--remove", "c")

@@ -99,7 +99,6 @@ def on_ring(swarm: LocalSwarm, name: str) -> dict[str, bytes | None]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.usefixtures("no_fetching")
 def test_a_ring_output_is_written_replaced_and_read(swarm: LocalSwarm, tmp_path: Path) -> None:
     assert COUNT.run(lines=LINES, partitions=9, output="ring:a/out", on=swarm).output == "ring:a/out"

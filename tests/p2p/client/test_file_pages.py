@@ -147,6 +147,7 @@ def test_a_file_that_would_have_to_travel_stays_whole(monkeypatch: pytest.Monkey
     assert holders.sent_bytes < 250_000
 
 
+@pytest.mark.slow
 def test_a_damaged_copy_is_reported_and_decides_no_border() -> None:
     data = b"n,text\n" + b"1,a\n" * 30_000 + b'2,"\n' + b"3,b\n" * 30_000 + b'"\n' + b"4,c\n" * 100
     damaged = data.replace(b'"', b"'")

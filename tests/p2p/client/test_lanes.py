@@ -87,6 +87,7 @@ def test_blocks_arrive_in_order_and_do_not_wait_for_copies(monkeypatch: pytest.M
     assert upload.most_loaded == 1
 
 
+@pytest.mark.slow
 def test_a_peer_whose_copies_are_late_holds_up_only_its_own_blocks(monkeypatch: pytest.MonkeyPatch) -> None:
     peers = behind_one_link(80, a=Copier(1000, copy_s=20), b=Copier(1000))
     upload = Upload(monkeypatch, ["ab"] * (MOST_WAITING + 1) + ["ba"] * 8, **peers)

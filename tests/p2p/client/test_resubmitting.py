@@ -63,6 +63,7 @@ def test_peers_that_wait_are_obstacles() -> None:
     assert "--when-alone wait" in obstacle_of_ring([MagicMock(meta=((ALONE_META, "wait"),))])
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize(("kind", "runs"), [(TaskFailed, 1), (KeptLost, 4), (JobUnknown, 11)])
 def test_only_losses_are_repeated_and_not_for_ever(kind: type[Exception], runs: int) -> None:
     def fail(client: Any) -> None:

@@ -44,6 +44,7 @@ from tests.mapreduce.records.inputs.test_remote_kinds import bucket as bucket  #
 from tests.p2p.client.test_direct_outputs import on_ring
 from tests.p2p.client.test_uploaded_parts import URL, keys, stored
 from tests.p2p.client.test_uploaded_parts import ring as ring  # noqa: PLC0414 - a fixture
+from tests.seeds import seeds
 
 pytestmark = pytest.mark.slow
 
@@ -199,7 +200,7 @@ def test_an_interrupted_run_at_a_url_is_completed_from_its_task_folder(
     assert not [name for name in stored(bucket) if "_temporary" in name]
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.usefixtures("published_here")
 def test_generated_nights_agree_with_a_dict_of_days(table: str, seed: int) -> None:
     nights = Nights(table, seed)

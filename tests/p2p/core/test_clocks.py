@@ -61,7 +61,6 @@ def test_a_result_outlives_a_power_cut_after_which_one_clock_is_wrong(ended: End
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_look_for_copies_goes_on_without_a_peer_that_does_not_answer(
     ended: Ended, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -101,6 +100,7 @@ def test_a_file_lives_as_long_as_wanted_whatever_the_clock_of_the_peer_that_name
     swarm.close()
 
 
+@pytest.mark.slow
 def test_a_file_outlives_all_peers_restarts_with_clocks_that_jumped(tmp_path: Path) -> None:
     swarm = MemorySwarm(tmp_path)
     swarm.start("a", "b", "c")
@@ -118,7 +118,6 @@ def test_a_file_outlives_all_peers_restarts_with_clocks_that_jumped(tmp_path: Pa
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_ages_of_jobs_do_not_depend_on_the_clock_of_the_peer_that_is_asked(ended: Ended) -> None:
     ended.crash("d")
     start_again(ended, "d", 2 * HOUR_S)

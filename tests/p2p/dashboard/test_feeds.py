@@ -61,6 +61,7 @@ def test_stalled_browsers_share_one_source_and_skip_to_the_newest_reading() -> N
     run(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", [NoPeerReached("gone"), ValueError("gone")])
 def test_a_feed_reports_an_error_and_recovers(error: Exception) -> None:
     async def scenario(feeds: Feeds, sources: list[Scripted]) -> None:

@@ -57,12 +57,7 @@ ENTRANCES = {
     "detach": SCRIPTS.keys() - {"interrupted"},
     "launch": SCRIPTS.keys() - {"interrupted", *POOLS},
 }
-IN_THE_GATE = {("plain python", "finally"), ("python", "call_raises"), ("each here", "command_fails")}
-CASES = [
-    pytest.param(entrance, ending, marks=[pytest.mark.gate] if (entrance, ending) in IN_THE_GATE else [])
-    for entrance, endings in ENTRANCES.items()
-    for ending in sorted(endings)
-]
+CASES = [(entrance, ending) for entrance, endings in ENTRANCES.items() for ending in sorted(endings)]
 
 
 @pytest.fixture

@@ -52,7 +52,6 @@ def dashboard(swarm: LocalSwarm, job: str) -> Iterator[Dashboard]:
         yield started
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("path", ["/", "/metrics", "/api/ring", "/events", "/report/abcd", "/jobs/", "/none"])
 def test_no_path_answers_without_the_token(dashboard: Dashboard, path: str) -> None:
     for query in ("", "?token=", "?token=%C3%A4", f"?token={dashboard.token[:-1]}"):
@@ -61,7 +60,6 @@ def test_no_path_answers_without_the_token(dashboard: Dashboard, path: str) -> N
     assert http_get(dashboard.port, path, Cookie=f"ringreduce-{dashboard.port}=wrong")[0] == 401
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("headers", "status"),
     [
@@ -90,7 +88,6 @@ def test_a_single_peer_owns_the_whole_ring(dashboard: Dashboard) -> None:
     assert (member["share"], member["arcs"]) == (1.0, [[0.0, 1.0]])
 
 
-@pytest.mark.gate
 def test_the_metrics_cover_ring_peers_jobs_and_files(dashboard: Dashboard, job: str) -> None:
     text = dashboard.get("/metrics")[1]
     names = {sample.name for family in text_string_to_metric_families(text) for sample in family.samples}

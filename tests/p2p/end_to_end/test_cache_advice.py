@@ -97,7 +97,6 @@ def on_ring(project: Project, peer: str, keys_directory: Path) -> Iterator[Proje
     )
 
 
-@pytest.mark.gate
 def test_a_first_run_on_a_ring_that_forgets_a_variable_and_a_folder(on_ring: Project) -> None:
     reads = "def f(row):\n    path = f'data/{row}.txt'\n"
     on_ring.write(
@@ -166,7 +165,7 @@ def test_a_client_of_a_module_gets_its_variable_or_its_file(on_ring: Project) ->
     )
 
 
-@pytest.mark.parametrize("form", ["module", pytest.param("class", marks=pytest.mark.gate)])
+@pytest.mark.parametrize("form", ["module", "class"])
 def test_a_client_that_was_moved_as_advised_does_not_hide_a_new_model(project: Project, form: str) -> None:
     client = "client = Client()\n" if form == "module" else "client = Client(); n = 1\n"
     project.write("label.py", f"{HEAD}{client}def f(row): return client.ask(row)\n{ACTION}")
@@ -236,7 +235,6 @@ def test_rows_get_their_earlier_form(project: Project) -> None:
     assert project.run() == ("mini:4 mini:5 mini:4.5", 1)
 
 
-@pytest.mark.gate
 def test_a_method_of_a_global_object_does_not_make_workers_run_the_script(project: Project) -> None:
     project.write(
         "model.py",

@@ -16,7 +16,6 @@ from p2p.client.local_swarm import LocalSwarm
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.usefixtures("checkout_stays_here")
 def test_no_row_is_paid_for_twice(tmp_path: Path) -> None:
     calls, quota = str(tmp_path / "calls"), str(tmp_path / "quota")

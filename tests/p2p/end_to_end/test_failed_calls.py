@@ -42,7 +42,7 @@ def run(ring, folder, *, flaky=(), fatal=(), **options):
         return [row for row, _ in result], Counter(map(int, (folder / "calls").read_text().split()))
 
 
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_flaky_rows_are_retried_alone(shared_ring, tmp_path):
     assert run(shared_ring, tmp_path, flaky=FLAKY_ROWS) == (list(range(ROWS)), Counter(range(ROWS)))
 
@@ -55,7 +55,6 @@ def test_a_fatal_row_is_skipped_and_only_its_first_crash_repeats_calls(shared_ri
     assert max(others) <= 2
 
 
-@pytest.mark.gate
 def test_a_row_that_crashes_goes_to_its_fallback(shared_ring):
     def service(row):
         time.sleep(0.02)
@@ -66,7 +65,6 @@ def test_a_row_that_crashes_goes_to_its_fallback(shared_ring):
     assert rows == [None if row == FATAL_ROW else row for row in range(ROWS)]
 
 
-@pytest.mark.gate
 def test_a_fallback_for_all_rows_fails_the_job_and_leaves_the_last_output(shared_ring, tmp_path):
     with rr.session(on=shared_ring):
         rr.items([1]).write(tmp_path / "out")

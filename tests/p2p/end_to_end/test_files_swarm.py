@@ -172,7 +172,6 @@ def test_an_input_that_only_the_client_sees_is_brought_and_taken_back(swarm: Loc
     assert [row for row in swarm.ls(".inputs/") if not row.name.startswith(".inputs/packages/")] == []
 
 
-@pytest.mark.gate
 def test_files_are_put_fetched_listed_and_removed_from_python(swarm: LocalSwarm, tmp_path: Path) -> None:
     (tmp_path / "x").write_bytes(b"content")
     swarm.put(tmp_path / "x", "some/x")
@@ -287,7 +286,6 @@ def test_scrub_has_every_peer_read_all_that_it_holds_and_damage_is_mended(
     assert any(row["set_aside"] for row in rows) == ("set aside" in done.stderr)
 
 
-@pytest.mark.gate
 def test_a_file_outlives_the_loss_of_a_holder_and_a_job_reads_it_meanwhile(
     swarm: LocalSwarm, client: FileClient
 ) -> None:

@@ -93,7 +93,7 @@ def frame(message: Any, wire: WireFormat = WIRE, cluster: str = "default") -> by
     )
 
 
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_a_key_that_nobody_knows_is_refused_and_counted(
     tower: Watchtower, target: PeerProcess, keys: KeySet
 ) -> None:
@@ -104,7 +104,7 @@ def test_a_key_that_nobody_knows_is_refused_and_counted(
         assert not knocker.poll(0)
 
 
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_a_connection_without_any_key_is_refused_and_counted(
     tower: Watchtower, target: PeerProcess, keys: KeySet
 ) -> None:
@@ -120,7 +120,6 @@ def test_a_connection_without_any_key_is_refused_and_counted(
         assert not knocker.poll(0)
 
 
-@pytest.mark.gate
 def test_a_peer_of_a_cluster_with_other_keys_is_refused_and_counted(
     tower: Watchtower, target: PeerProcess
 ) -> None:

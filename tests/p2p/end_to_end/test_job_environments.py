@@ -132,7 +132,6 @@ def test_a_value_that_a_job_prints_and_raises_is_shown_nowhere(ring: Ring, comma
     assert "hunter2" not in "".join(shown)
 
 
-@pytest.mark.gate
 def test_an_own_package_and_its_library_travel_without_a_block_and_an_edit_sends_little(ring: Ring) -> None:
     write_wheel(ring.root / "wheels", "rates", "1.0")
     shutil.unpack_archive(next((ring.root / "wheels").iterdir()), ring.root / "site-packages", "zip")

@@ -72,7 +72,7 @@ def rot(path: Path) -> None:
         (2, "one copy"),
         (2, "all copies"),
         (3, "one copy"),
-        pytest.param(3, "all copies", marks=pytest.mark.gate),
+        pytest.param(3, "all copies", marks=pytest.mark.guarantee),
     ],
     indirect=["size"],
     scope="module",

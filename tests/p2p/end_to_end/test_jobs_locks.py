@@ -85,7 +85,7 @@ def submit_job(swarm: Swarm, tmp_path: Path, job: Job, lines: list[str]) -> list
         return list(handle.result(LIMIT_S))
 
 
-@pytest.mark.parametrize("size", [pytest.param(2, marks=pytest.mark.gate), 3], indirect=True)
+@pytest.mark.parametrize("size", [2, 3], indirect=True)
 def test_tasks_on_all_peers_exclude_each_other_and_each_has_a_higher_token(
     swarm: LocalSwarm, tmp_path: Path
 ) -> None:

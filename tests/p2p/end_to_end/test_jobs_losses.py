@@ -73,10 +73,11 @@ def until_maps(handle: JobHandle, count: int) -> Iterator[JobEvent]:
             return
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "who",
     [
-        pytest.param("leader", marks=pytest.mark.gate),
+        pytest.param("leader", marks=pytest.mark.guarantee),
         *(pytest.param(who, marks=pytest.mark.slow) for who in ("submission peer", "worker")),
     ],
 )
@@ -98,7 +99,7 @@ def test_the_loss_of_any_peer_leaves_the_answer_and_the_maps_alone(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_three_of_five_one_after_another(words: str, expected: list[Pair]) -> None:
     with LocalSwarm(peers=5, slots=1) as swarm, closing(submit_job(swarm, words, job=SLOW)) as handle:
         alive = [peer.id for peer in swarm.local.peers]
@@ -118,7 +119,7 @@ def test_three_of_five_one_after_another(words: str, expected: list[Pair]) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_two_at_the_same_instant_with_three_replicas(words: str, expected: list[Pair]) -> None:
     with LocalSwarm(peers=7, slots=1) as swarm, closing(submit_job(swarm, words, replicas=3)) as handle:
         *_, last = until_maps(handle, MAP_TASKS // 4)
@@ -133,7 +134,7 @@ def test_two_at_the_same_instant_with_three_replicas(words: str, expected: list[
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("size", "is_power_cut"),
-    [(2, False), (2, True), (3, False), pytest.param(3, True, marks=pytest.mark.gate)],
+    [(2, False), (2, True), (3, False), pytest.param(3, True, marks=pytest.mark.guarantee)],
     ids=["2-killed", "2-power cut", "3-killed", "3-power cut"],
 )
 def test_everybody_is_killed_and_comes_back(

@@ -110,7 +110,7 @@ def reducer(key, values):
 """
 
 
-@pytest.mark.parametrize("survivor", [pytest.param("the leader", marks=pytest.mark.gate), "another"])
+@pytest.mark.parametrize("survivor", [pytest.param("the leader", marks=pytest.mark.guarantee), "another"])
 def test_without_a_majority_a_job_says_who_is_missing_and_goes_on_when_they_are_back(
     ringreduce: Run, peers: Peers, tmp_path: Path, survivor: str
 ) -> None:

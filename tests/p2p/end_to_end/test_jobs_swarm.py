@@ -83,8 +83,8 @@ def wordcount(path: str, **options: object) -> bytes:
     [
         "wordcount",
         "inverted_index",
-        pytest.param("total_sort", marks=pytest.mark.gate),
-        pytest.param("top_words", marks=pytest.mark.gate),
+        pytest.param("total_sort", marks=pytest.mark.guarantee),
+        pytest.param("top_words", marks=pytest.mark.guarantee),
     ],
 )
 def test_a_swarm_gives_the_bytes_of_the_embedded_engine(
@@ -130,7 +130,6 @@ def test_without_o_all_parts_go_to_stdout_in_order(ringreduce: Run, address: str
     assert done.returncode == 0
 
 
-@pytest.mark.gate
 def test_a_handle_gives_pairs_counters_and_a_report(swarm: Swarm, tmp_path: Path) -> None:
     from mapreduce.examples import wordcount as example
 
@@ -282,7 +281,6 @@ def test_the_end_of_a_finished_job_stays_what_it_was(ringreduce: Run, address: s
 # -- whose fault it is ----------------------------------------------------------------------------------
 
 
-@pytest.mark.gate
 def test_a_failing_mapper_fails_the_job_with_the_users_own_traceback(
     ringreduce: Run, address: str, tmp_path: Path
 ) -> None:

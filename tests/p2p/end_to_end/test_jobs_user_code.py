@@ -15,7 +15,7 @@ from mapreduce.packing.user_code import finding
 from mapreduce.packing.user_code.code import replace_job
 from p2p.client.swarm import Swarm
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 LIMIT_S = 60.0
 

@@ -19,7 +19,7 @@ from p2p.messages.deliveries import Deliver
 from p2p.transport.keys import Token
 from tests.p2p.conftest import Run
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 JOB = """
 import os

@@ -115,7 +115,6 @@ def test_a_client_with_a_key_of_another_cluster_is_told_so(
     assert "another cluster" in done.stderr
 
 
-@pytest.mark.gate
 def test_sigterm_makes_a_peer_leave_and_nobody_suspects_it(local: LocalPeers, tower: Watchtower) -> None:
     leaver = tower.peers[-1]
     leaver.process.send_signal(signal.SIGTERM)
@@ -125,7 +124,6 @@ def test_sigterm_makes_a_peer_leave_and_nobody_suspects_it(local: LocalPeers, to
     replace_last(local, leaver)
 
 
-@pytest.mark.gate
 def test_a_killed_peer_is_dead_in_all_views_as_its_host_refuses_and_no_other_is(
     local: LocalPeers, tower: Watchtower, ringreduce: Run
 ) -> None:
@@ -281,7 +279,7 @@ def test_an_observer_may_look_and_a_token_for_it_starts_no_peer(local: LocalPeer
     assert "for observe only" in refused.stderr
 
 
-@pytest.mark.gate
+@pytest.mark.guarantee
 @pytest.mark.skipif(sys.platform != "linux", reason="finds the children in /proc")
 def test_a_swarm_that_is_killed_leaves_no_peer_behind(keys_directory: Path) -> None:
     command = [sys.executable, "-m", "p2p.cli", "swarm", "2", "--port", "0", "--keys", str(keys_directory)]

@@ -70,7 +70,8 @@ def test_the_cases_cover_every_reader_and_codec():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("form", "ending"), [*(pytest.param(form, "", marks=pytest.mark.gate) for form in FORMS), *COMPRESSED]
+    ("form", "ending"),
+    [*(pytest.param(form, "", marks=pytest.mark.guarantee) for form in FORMS), *COMPRESSED],
 )
 def test_a_mapper_that_counts_keeps_state_and_catches_errors_sees_each_record_once(
     shared_ring, tmp_path, form, ending

@@ -15,7 +15,7 @@ from urllib.request import urlopen
 
 import pytest
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 MARK = "madeup"
 ESCAPE = "\x1b[2J"

@@ -102,7 +102,6 @@ def test_a_file_that_is_rewritten_before_its_turn_ends_the_job_with_its_name(
     assert all(row.state.is_final for row in swarm.jobs())
 
 
-@pytest.mark.gate
 def test_an_upload_that_loses_its_peers_is_repeated(
     swarm: LocalSwarm, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,6 +44,7 @@ def held_back(values: range, slow: int, gate: Path) -> rr.Dataset[int]:
     return rr.items(values, per_task=1).map(wait)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("session")
 def test_the_first_rows_come_while_the_last_task_runs(tmp_path: Path) -> None:
     rows = iter(held_back(range(2), 1, tmp_path / "gate"))
@@ -53,7 +54,6 @@ def test_the_first_rows_come_while_the_last_task_runs(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_slow_task_holds_back_no_later_part(session: rr.Session, tmp_path: Path) -> None:
     seen = []
 
@@ -67,7 +67,6 @@ def test_a_slow_task_holds_back_no_later_part(session: rr.Session, tmp_path: Pat
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.usefixtures("session")
 def test_a_failure_after_the_first_rows_is_raised_in_the_loop(tmp_path: Path) -> None:
     rows = iter(held_back(range(2), 1, tmp_path / "gate"))
@@ -79,7 +78,6 @@ def test_a_failure_after_the_first_rows_is_raised_in_the_loop(tmp_path: Path) ->
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_leaving_the_loop_cancels_the_job(swarm: rr.LocalSwarm, tmp_path: Path) -> None:
     with rr.session(on=swarm):
         for _ in held_back(range(2), 1, tmp_path / "gate"):
@@ -117,7 +115,6 @@ def pids(then: Callable[[], object] = lambda: None) -> set[int]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_session_keeps_its_workers_and_no_other_session_sees_them(swarm: rr.LocalSwarm) -> None:
     with rr.session(on=swarm):
         own = pids() | pids() | pids()
@@ -138,7 +135,6 @@ def test_a_job_that_leaves_state_or_fails_passes_no_worker_on(swarm: rr.LocalSwa
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("stays_loaded", [False, True])
 def test_a_worker_loads_each_job_again_unless_the_session_says_otherwise(
     session: rr.Session, stays_loaded: bool
@@ -182,6 +178,7 @@ def test_sigterm_cancels_the_jobs_of_an_executors_threads(swarm: rr.LocalSwarm) 
     assert [row.state for row in swarm.jobs() if row.name.startswith("doomed")] == ["CANCELLED"]
 
 
+@pytest.mark.slow
 def test_an_attribute_that_a_class_has_lost_is_gone_in_the_next_job(session: rr.Session) -> None:
     class Defaults:
         size = _limit = 0
@@ -197,6 +194,7 @@ def test_an_attribute_that_a_class_has_lost_is_gone_in_the_next_job(session: rr.
     assert set(seen.collect()) == {(0, 0)}
 
 
+@pytest.mark.slow
 def test_an_attribute_that_a_task_has_added_is_gone_in_the_next_job(session: rr.Session) -> None:
     class Memo:
         pass

@@ -27,7 +27,6 @@ from tests.p2p.jobs_inputs import words_in
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("checkout_stays_here")]
 
 
-@pytest.mark.gate
 def test_the_other_peer_finishes_the_job_of_a_killed_leader(tmp_path: Path) -> None:
     words = words_in(tmp_path / "words.txt", lines=4_000)
     expected = list(wordcount.job.run([words], split_bytes=SPLIT_BYTES, partitions=PARTITIONS))

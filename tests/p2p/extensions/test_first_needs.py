@@ -254,7 +254,6 @@ with rr.LocalSwarm(peers=2, slots=1) as ring:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_real_peers_and_their_children_import_no_extension_before_a_pool_comes(tmp_path: Path) -> None:
     (tmp_path / "site").mkdir()
     (tmp_path / "site/sitecustomize.py").write_text(NOTING_IMPORTS)

@@ -84,7 +84,6 @@ def run(home: Path, *arguments: str, exit_code: int = 0) -> tuple[str, str]:
     return done.stdout, done.stderr
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("is_remote", [False, True])
 def test_a_streaming_job_takes_its_script_and_what_that_imports_along(
     home: Path, address: str, keys_directory: Path, is_remote: bool
@@ -95,7 +94,6 @@ def test_a_streaming_job_takes_its_script_and_what_that_imports_along(
     assert output.split() == ["3", "a", "1", "2", "b", "1", "1", "c", "1"]
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("is_remote", [False, True])
 def test_a_job_of_mrjob_runs_though_no_import_can_reach_its_file(
     home: Path, address: str, keys_directory: Path, is_remote: bool

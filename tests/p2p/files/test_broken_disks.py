@@ -45,6 +45,7 @@ def start_with_a_file(swarm: MemorySwarm) -> None:
     swarm.run(1)
 
 
+@pytest.mark.guarantee
 def test_the_blocks_of_a_broken_disk_are_replaced(ring: MemorySwarm) -> None:
     start_with_a_file(ring)
     unmount(ring, "c")

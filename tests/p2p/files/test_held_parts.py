@@ -312,6 +312,7 @@ def test_a_killed_publisher_leaves_nothing(scene: Scene, monkeypatch: pytest.Mon
     assert scene.store("b").find(JOB, 1, 1) is not None
 
 
+@pytest.mark.slow
 def test_early_blocks_stay_while_later_ones_are_made(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     def slowly(client: Any, *given: Any) -> Any:
         for stored in send_blocks(client, *given):
@@ -331,6 +332,7 @@ def test_early_blocks_stay_while_later_ones_are_made(scene: Scene, monkeypatch: 
     assert scene.count(f.NameFile) == 1
 
 
+@pytest.mark.slow
 def test_blocks_outlast_a_pause_after_their_lease(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     def with_pause(client: Any, coming: Any, replicas: int, lease: Any) -> Any:
         yield from send_blocks(client, coming, replicas, lease)

@@ -56,7 +56,6 @@ def test_all_files_of_a_split_are_kept_repaired_and_handed_over_by_peers_that_do
     assert ring.run(120, lambda: [copies(ring, 1, file) for file in FILES.values()] == [[0], [0]])
 
 
-@pytest.mark.gate
 def test_copies_on_other_leaving_peers_do_not_count_as_handed_over(
     ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -82,6 +82,7 @@ def test_a_majority_that_has_lost_names_lists_nothing_until_a_sound_witness_retu
     assert read_all(client) == FILES
 
 
+@pytest.mark.slow
 def test_a_later_peer_vouches_for_nothing_and_only_the_user_accepts_the_loss(ring, client):
     put(client)
     restart(ring, client, "abcd", damaged="abc")

@@ -28,6 +28,7 @@ from p2p.storage.packed_blocks import PACK_ATTEMPT, find_in_pack, sources_of
 from p2p.storage.segments import FILE_STAGE
 from tests.p2p.memory_swarm import KEYS, STEP_S
 from tests.p2p.ring_puts import content
+from tests.seeds import seeds
 
 FILES = {f"d/{number}": content(100 * number, number) for number in range(10)}
 FREED_S = 3.0
@@ -414,7 +415,8 @@ class Story:
         return {data: stored.count(data) for data in self.written if data in stored}
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(one, marks=pytest.mark.slow) for one in range(1, 8))])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(6))
 def test_after_random_changes_and_faults_each_file_is_stored_twice_and_nothing_else(
     ring, client, monkeypatch, seed
 ):

@@ -52,7 +52,6 @@ def start(swarm: MemorySwarm, name: str) -> None:
     swarm.add(name, [node.end.address for node in swarm.nodes.values()])
 
 
-@pytest.mark.gate
 def test_a_rolling_restart_and_a_power_cut_move_nothing(swarm: MemorySwarm) -> None:
     before = segments(swarm)
     for name in "abcd":
@@ -67,7 +66,6 @@ def test_a_rolling_restart_and_a_power_cut_move_nothing(swarm: MemorySwarm) -> N
     assert segments(swarm) == before
 
 
-@pytest.mark.gate
 def test_copies_are_replaced_after_the_wait_and_dropped_after_a_late_return(swarm: MemorySwarm) -> None:
     before = segments(swarm)
     swarm.crash("d")

@@ -113,6 +113,7 @@ def test_copies_are_made_again_when_a_peer_dies_and_none_moves_when_one_joins(
     assert not swarm.run(15, lambda: any("d" in holders(swarm, block) for block in range(6)))
 
 
+@pytest.mark.slow
 def test_copies_that_were_meant_for_a_lost_peer_hold_up_no_others(ring: MemorySwarm) -> None:
     swarm, blocks = ring, 60
     first = swarm.start("a", "b", "c")[0]
@@ -150,6 +151,7 @@ def test_a_peer_that_was_away_learns_of_new_names_and_of_removals(swarm: MemoryS
     assert swarm.run(15, lambda: names.get("new") is not None and names.get("old") is None)
 
 
+@pytest.mark.slow
 def test_what_is_removed_is_dropped_everywhere_after_a_while(swarm: MemorySwarm) -> None:
     first = swarm.start("a", "b", "c")[0]
     put(swarm, "x", content(100))
@@ -451,7 +453,6 @@ def test_a_block_that_was_dropped_after_its_upload_is_asked_for_again(swarm: Mem
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_file_that_has_lost_its_name_stays_as_long_as_a_job_reads_it(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -534,6 +535,7 @@ def test_a_segment_with_an_impossible_block_number_that_lies_on_the_disk_is_drop
     assert node.engine.parts.store.segments() == [path]
 
 
+@pytest.mark.slow
 def test_a_copy_too_many_stays_for_a_while(swarm: MemorySwarm) -> None:
     """What a short change of the view makes superfluous need not be copied again after it."""
     first, *_ = swarm.start("a", "b", "c")

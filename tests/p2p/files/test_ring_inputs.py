@@ -216,6 +216,7 @@ def test_a_read_outlasts_the_loss_of_a_holder_and_its_task_does_not_begin_again(
     assert (desk.supplied, desk.begun, desk.waits) == ([2], [], [InputWait.IN_READ, InputWait.OVER])
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("reason", ["no peer has it", NO_ROOM])
 def test_a_read_that_fails_for_good_ends_its_attempt(desk: Desk, inputs: RingInputs, reason: str) -> None:
     inputs.bring(READ, 0.0)

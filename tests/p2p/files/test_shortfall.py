@@ -70,7 +70,6 @@ def power_cut(swarm: MemorySwarm, returning: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_absent_peers_are_named_and_awaited_across_restarts_until_forgotten(swarm: MemorySwarm) -> None:
     assert ring_warnings(report(swarm)) == []
     addresses = {name: swarm.nodes[name].end.address for name in "de"}
@@ -87,7 +86,6 @@ def test_absent_peers_are_named_and_awaited_across_restarts_until_forgotten(swar
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_minority_counts_unreadable_files_and_the_advice_gives_it_a_majority(swarm: MemorySwarm) -> None:
     power_cut(swarm, "a")
     assert summary(report(swarm).shortfall) == "absent: b, c, d, e; no majority; 1 unreadable file"
@@ -107,7 +105,6 @@ def test_a_returned_or_drained_peer_is_not_missed(swarm: MemorySwarm) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_listing_counts_no_copy_on_a_silent_peer(
     ring: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -292,6 +292,7 @@ def test_a_peer_from_a_backup_does_not_serve_its_old_names_alone(
 # -- long absences --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_peer_that_was_away_for_weeks_brings_no_old_name_back(ring: MemorySwarm) -> None:
     start(ring, "abc")
     for file, called in (("1", "x"), ("2", "x"), ("3", "removed"), ("4", "kept")):
@@ -385,6 +386,7 @@ def test_a_put_and_a_removal_that_are_repeated_later_change_nothing(ring: Memory
     assert (remove(ring, "b", "2"), name(ring, "c", "1", replaces=False), read(ring, "a")) == ("", "", "3")
 
 
+@pytest.mark.slow
 def test_both_sides_of_a_cut_pair_take_puts_and_the_loser_keeps_a_name(ring: MemorySwarm) -> None:
     start(ring, "ab")
     assert name(ring, "a", "1") == name(ring, "a", "2", "y") == name(ring, "a", "3", "later") == ""

@@ -173,6 +173,7 @@ def test_an_entry_that_has_lost_its_list_is_not_stored(ring: MemorySwarm) -> Non
     assert files.catalogue.known("out") is None
 
 
+@pytest.mark.slow
 def test_a_file_that_was_put_across_a_cut_under_the_name_of_a_part_is_kept_as_a_conflict(
     ring: MemorySwarm,
 ) -> None:

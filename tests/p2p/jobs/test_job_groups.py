@@ -91,7 +91,7 @@ def assert_goes_on(swarm: MemorySwarm) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 @pytest.mark.parametrize(
     ("places", "killed"),
     [((1, 2), -1), ((0, 1), -1), ((0, 1, 2), -1), ((0, 1, 2), 0), ((1, 2), 1)],
@@ -110,7 +110,6 @@ def test_those_who_keep_a_running_job_may_leave_at_once(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_keepers_of_a_jobs_locks_may_leave_at_once(swarm: MemorySwarm) -> None:
     swarm.start(*"abcdef")
     group = begin_job(swarm, with_locks=True)

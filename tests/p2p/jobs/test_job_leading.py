@@ -15,7 +15,6 @@ from tests.p2p.peer.test_peer_engine import JOB, Leading
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_leader_whose_change_its_register_does_not_take_leads_no_more(tmp_path: Path) -> None:
     """Else its heartbeats would keep all others from leading a job that nobody leads."""
     peer = Leading(tmp_path)

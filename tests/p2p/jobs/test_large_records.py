@@ -138,6 +138,7 @@ def test_pages_survive_a_reboot_of_all_peers_that_the_leader_does_not_return_fro
     assert swarm.run(20, lambda: bool(leader_of(swarm)))
 
 
+@pytest.mark.slow
 def test_pages_outlive_all_of_their_first_keepers(swarm: MemorySwarm) -> None:
     for old, new in zip("abc", "def", strict=True):
         swarm.crash(old, wipe=True)

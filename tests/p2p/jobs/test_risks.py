@@ -10,7 +10,7 @@ from membership.swim.config import LOCAL
 from tests.p2p.jobs.recovery.test_pairs import begin, join, keepers, swarm, view  # noqa: F401 - `swarm` is a fixture
 from tests.p2p.memory_swarm import MemorySwarm
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 
 @pytest.mark.parametrize("lost", [0, 1], ids=["leader", "follower"])

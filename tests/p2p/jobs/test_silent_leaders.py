@@ -14,7 +14,6 @@ from tests.p2p.memory_swarm import MemorySwarm
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_silent_leader_is_probed_out_of_turn(swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
     monkeypatch.setattr("tests.p2p.memory_swarm.LOCAL", replace(LOCAL, suspicion_mult=100.0))
     leader, follower, other = begin(swarm, "abc")

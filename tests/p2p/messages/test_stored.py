@@ -123,6 +123,7 @@ def test_what_is_written_is_read_and_begins_as_nothing_of_release_0_1(name: str)
     assert unpack(name, packed) == VALUES[name]
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("name", VALUES)
 def test_a_later_format_is_not_damage(name: str) -> None:
     with pytest.raises(NewerFormat, match=r"has format 99, .* later release"):

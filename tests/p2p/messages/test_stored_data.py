@@ -106,21 +106,25 @@ def test_the_gate_opens_samples_of_the_first_release_and_of_this_one() -> None:
     assert [path.name for path in OLDEST_AND_NEWEST] == ["0.1.0", RELEASE]
 
 
+@pytest.mark.slow
 def test_the_samples_of_0_10_have_each_of_its_formats(tmp_path: Path) -> None:
     unpack(SAMPLES / "0.10.0", tmp_path)
     assert absent_formats(tmp_path) == []
 
 
+@pytest.mark.slow
 def test_no_earlier_format_passes_for_one_of_0_10(tmp_path: Path) -> None:
     every_format = absent_formats(tmp_path)
     unpack(SAMPLES / "0.9.0", tmp_path)
     assert absent_formats(tmp_path) == every_format != []
 
 
+@pytest.mark.slow
 def test_later_samples_have_each_format_of_0_11(data: Path) -> None:
     assert absent_formats_of_0_11(data) == []
 
 
+@pytest.mark.slow
 def test_no_earlier_format_passes_for_one_of_0_11(tmp_path: Path) -> None:
     every_format = absent_formats_of_0_11(tmp_path)
     unpack(SAMPLES / "0.10.0", tmp_path)
@@ -132,13 +136,11 @@ def test_the_samples_of_calls_have_each_format_of_0_12(calls: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_script_finds_the_results_that_a_release_has_cached(calls: Path) -> None:
     assert sample_calls.missing_here(calls) == []
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_ring_repeats_no_call_that_a_release_has_cached(calls: Path) -> None:
     assert sample_calls.missing_on_ring(calls) == []
 
@@ -153,6 +155,7 @@ def test_no_earlier_format_passes_for_one_of_0_13(tmp_path: Path) -> None:
     assert absent_formats_of_0_13(tmp_path) == every_format != []
 
 
+@pytest.mark.slow
 def test_the_samples_of_0_13_have_linked_blocks_that_are_empty_files(tmp_path: Path) -> None:
     unpack(SAMPLES / "0.13.0", tmp_path)
     blocks = list(tmp_path.glob("peer-*/segments/*.linked/*.block*"))
@@ -212,11 +215,13 @@ def test_exact_values_escaped_formulas_and_marks_read_as_they_were_written(files
     assert sample_files.missing_of_outputs(files) == []
 
 
+@pytest.mark.slow
 def test_interrupted_outputs_are_completed_and_tables_keep_their_types(data: Path) -> None:
     pytest.importorskip("pyarrow")
     assert sample_outputs.missing(data) == []
 
 
+@pytest.mark.slow
 def test_what_a_release_has_set_aside_stays_suspect(data: Path) -> None:
     peer = data / sample_suspects.FOLDER / "peer-0"
     store = Store(str(peer / "segments"))
@@ -240,6 +245,7 @@ def test_files_that_a_release_has_fetched_are_recognised_and_list_changes_as_tod
     assert list(map(json.loads, lines)) == other_changes(sample_singles.CHANGES)
 
 
+@pytest.mark.slow
 def test_a_stored_token_and_routes_read_as_they_were_written(data: Path) -> None:
     assert sample_access.missing(data) == []
 
@@ -285,7 +291,10 @@ def test_the_trash_of_a_release_waits_for_its_disk(
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "release",
-    [pytest.param(path, marks=pytest.mark.gate if path in OLDEST_AND_NEWEST else ()) for path in RELEASES],
+    [
+        pytest.param(path, marks=pytest.mark.guarantee if path in OLDEST_AND_NEWEST else ())
+        for path in RELEASES
+    ],
     ids=lambda path: path.name,
 )
 def test_everything_that_a_release_stored_is_there(

@@ -180,6 +180,7 @@ def decode_or_refuse(data: bytes) -> None:
     assert WIRE.decode(WIRE.encode(decoded)) == decoded
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=400))
 def test_random_bytes_are_refused_and_never_crash(data: bytes) -> None:
     decode_or_refuse(data)

@@ -136,7 +136,6 @@ def test_complaints_that_piled_up_during_a_pause_close_no_port(swarm: Firewalled
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_data_connections_get_time_to_recover_after_a_partition(swarm: Firewalled) -> None:
     a, b, c = swarm.nodes.values()
     swarm.closed = ["ac", "bc"]

@@ -60,7 +60,6 @@ def test_it_stays_where_too_few_could_take_its_copies_unless_it_is_forced(swarm:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_it_waits_while_others_are_lost_that_it_needs(swarm: MemorySwarm) -> None:
     n1, n2, n3 = swarm.start("n1", "n2", "n3")
     put(swarm, "a", content(5 * BLOCK))

@@ -61,7 +61,6 @@ class Links:
         return [one.address.partition(":")[0] for one in self.view if is_slow(one)]
 
 
-@pytest.mark.gate
 def test_a_slow_link_is_known_before_any_job_and_forgotten_when_it_is_mended() -> None:
     def plot(ring: Ring, _users: Users) -> None:
         links = Links(ring, 30, 30, 3)

@@ -67,6 +67,7 @@ def test_a_copy_of_a_file_counts_only_if_its_peer_answers_after_we_have_stopped(
     assert keeps_folder(ring, "a")
 
 
+@pytest.mark.slow
 def test_an_unfetched_result_is_a_last_copy_unless_running_peers_have_all_our_parts(tmp_path: Path) -> None:
     ring: Any = Ended(tmp_path)
     parts = ring.nodes["a"].engine.parts

@@ -84,6 +84,7 @@ def test_a_disk_and_its_names_take_two_keys(disk: tuple[str, ...], names: str, e
     assert said.keys() == expected
 
 
+@pytest.mark.slow
 def test_the_fullest_record_has_the_keys_of_all_modules() -> None:
     setting, declared = set(), defaultdict(list)
     for path in (

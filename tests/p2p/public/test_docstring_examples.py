@@ -41,6 +41,7 @@ def test_every_public_method_has_an_example() -> None:
     assert [name for name in DATASET_NAMES + CALL_NAMES if not doctest_of(name).examples] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", DATASET_NAMES)
 def test_an_example_of_a_dataset_prints_what_it_shows(name: str) -> None:
     pytest.importorskip("pandas" if name == "Dataset.to_pandas" else "pyarrow")

@@ -2,6 +2,7 @@
 
 import re
 
+import pytest
 from click.testing import CliRunner
 
 from p2p.cli import COMMANDS, cli
@@ -23,12 +24,14 @@ def test_run_and_submit_each_show_their_own_limit_for_partitions() -> None:
     assert "100000" not in help_of("submit")
 
 
+@pytest.mark.slow
 def test_swarm_is_only_the_name_of_a_command() -> None:
     pages = "\n".join([help_of(), *map(help_of, COMMANDS)])
     prose = re.sub(r"ringreduce swarm|'swarm'|\n  swarm  ", "", pages)
     assert re.findall(r".*\bswarm.*", prose) == []
 
 
+@pytest.mark.slow
 def test_cluster_is_only_the_name_of_an_option() -> None:
     pages = "\n".join([help_of(), *map(help_of, COMMANDS)])
     assert re.findall(r".*\scluster.*", pages) == []

@@ -150,6 +150,7 @@ def test_a_tape_is_acknowledged_at_once_and_is_durable_some_seconds_later(
     assert after_a_cut(store, power) == [attempt]
 
 
+@pytest.mark.guarantee
 @any_way
 def test_a_tape_that_replaces_others_is_durable_when_it_is_acknowledged(
     tmp_path: Path, power: Power, to: NodeId, attempt: int

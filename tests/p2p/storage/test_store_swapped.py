@@ -37,6 +37,7 @@ def test_a_segment_in_whose_place_another_lies_is_seen_without_reading_it(tmp_pa
     assert not store.checks.is_own(paths[0])
 
 
+@pytest.mark.guarantee
 def test_a_segment_that_is_whole_but_another_one_is_damaged(tmp_path: Path) -> None:
     store = Store(str(tmp_path / "store"))
     paths = two_of_one_size(store)

@@ -55,7 +55,6 @@ def assert_jobs_are_apart(peer: RealRunner) -> None:
     assert peer.run(peer.open(SENSITIVE)) == clean
 
 
-@pytest.mark.gate
 def test_a_job_that_is_vetted_runs_beside_or_ran_before_changes_no_other(peer: RealRunner) -> None:
     assert_jobs_are_apart(peer)
 

@@ -80,6 +80,7 @@ def test_large_orders_are_made_one_a_turn_unless_they_are_cancelled(tmp_path: Pa
         assert not runner.is_busy
 
 
+@pytest.mark.slow
 def test_a_reduce_task_on_swapped_segments_fails_without_blame(tmp_path: Path) -> None:
     with real_runner(tmp_path) as peer:
         peer._numbers = count(int(JOB, 16))

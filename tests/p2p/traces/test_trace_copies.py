@@ -36,6 +36,7 @@ def test_pieces_may_come_late_twice_or_never(seed: int, monkeypatch: pytest.Monk
     assert copy.parts == source.parts
 
 
+@pytest.mark.slow
 def test_the_history_survives_when_all_peers_are_replaced_one_by_one(tmp_path: Path) -> None:
     Archive(str(tmp_path / "b" / "history")).save(parts_of(JOB, WALL_S, bytes(600_000)))
     with closing(MemorySwarm(tmp_path)) as swarm:

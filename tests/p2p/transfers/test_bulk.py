@@ -32,6 +32,7 @@ from p2p.transfers.inbound import ABANDON_AFTER_S, Stored
 from p2p.transfers.pace import WINDOW_BYTES
 from p2p.transport.interface import MAX_BULK_BYTES, check_bulk
 from tests.p2p.transfer_pair import JOB, A, B, Pair, is_busy, source
+from tests.seeds import seeds
 
 
 def test_what_is_sent_lies_there_byte_for_byte(tmp_path: Path, linked: Callable[..., Pair]) -> None:
@@ -49,7 +50,7 @@ def test_what_is_sent_lies_there_byte_for_byte(tmp_path: Path, linked: Callable[
 
 @pytest.mark.slow
 @pytest.mark.parametrize("beside", [False, True])
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", seeds(19))
 def test_a_lossy_link_delays_transfers_and_changes_nothing(
     tmp_path: Path, linked: Callable[..., Pair], seed: int, beside: bool
 ) -> None:
@@ -149,6 +150,7 @@ def test_a_receiver_that_was_restarted_gets_the_body_anew(
     assert pair.stores[B].read(located) == data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("to", [A, B])
 def test_a_large_output_is_read_a_step_a_turn_and_a_small_one_beside_it(
     tmp_path: Path, linked: Callable[..., Pair], to: NodeId
@@ -395,6 +397,7 @@ def test_who_cannot_send_a_damaged_segment_says_that_it_is_damaged(
     assert "is damaged" in failed.reason
 
 
+@pytest.mark.slow
 def test_transfers_of_many_tiny_runs_are_copied_one_a_turn(tmp_path, linked):
     pair = linked(beside=True)
     for attempt in (1, 2):

@@ -93,6 +93,7 @@ def test_a_part_that_came_with_others_leaves_in_the_form_of_every_release(tmp_pa
     assert fields[:5] == [JOB, 0, 3, xxh3_128_digest(b"two"), [[2, 2, WHOLE, 0, 3, 0, 0, 0]]]
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("harm", [flip, tear, lose])
 @pytest.mark.parametrize(("to", "beside"), [(A, False), (B, False), (B, True)])
 def test_a_damaged_segment_makes_no_copy_and_counts_no_longer(

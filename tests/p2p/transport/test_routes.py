@@ -374,6 +374,7 @@ class OneWay(Route):
         return self.present
 
 
+@pytest.mark.slow
 def test_a_port_that_stays_closed_behind_ssh_is_not_taken_for_a_busy_peer(
     network: Network, forwarding: socket.socket
 ) -> None:

@@ -231,6 +231,7 @@ def test_a_receiver_that_does_not_read_costs_the_sender_a_bounded_number_of_fram
     pump([server, sender], read_and_retry)
 
 
+@pytest.mark.slow
 def test_bulk_waits_for_a_receiver_that_does_not_read_and_goes_on_when_it_does(opened: Opener) -> None:
     server, sender = opened(), opened()
     part = bytes(MAX_BULK_BYTES)

@@ -247,9 +247,9 @@ def test_a_wait_ends_when_a_watched_descriptor_can_be_read(end: ZmqTransport) ->
         end.wait(60.0)  # returns, or the test hangs
 
 
+@pytest.mark.guarantee
 @pytest.mark.skipif(sys.platform != "linux", reason="counts descriptors in /proc")
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_transport_leaves_no_descriptor_behind(deaf_address: str) -> None:
     gc.collect()  # what earlier tests have left must not close in between
     before = open_descriptors()
@@ -264,6 +264,7 @@ def test_a_transport_leaves_no_descriptor_behind(deaf_address: str) -> None:
     assert not open_descriptors() - before
 
 
+@pytest.mark.slow
 def test_a_transport_that_is_dropped_open_closes_its_sockets(deaf_address: str) -> None:
     # Its handlers refer to it, so it goes with the garbage collector, which waited for the sockets for ever.
     code = f"""

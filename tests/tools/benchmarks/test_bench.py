@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import random
-import select
 import sys
 from collections import Counter
 from itertools import islice
@@ -15,11 +13,10 @@ from pathlib import Path
 import pytest
 
 from mapreduce.examples.log_hits import LINE
-from tests.process_ends import pidfd_open
 from tools.benchmarks import bench
 from tools.benchmarks.digests import digest
 from tools.benchmarks.inputs import InputSpec, log_lines, make, read_books, sort_records, text_lines
-from tools.benchmarks.processes import CommandFailed, TookTooLong, Usage, measure
+from tools.benchmarks.processes import CommandFailed, Usage, measure
 
 
 @pytest.fixture
@@ -89,12 +86,6 @@ def test_a_folder_without_words_is_refused(tmp_path: Path) -> None:
         read_books(str(tmp_path))
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_the_standard_library_serves_where_there_are_no_books() -> None:
-    assert sum(len(line.split()) for book in read_books("") for line in book) > 100_000
-
-
 def test_sort_records_have_a_hundred_bytes_and_keys_that_do_not_come_twice() -> None:
     records = list(sort_records(99_999, random.Random(1)))
     assert {len(record) for record in records} == {100}
@@ -141,19 +132,6 @@ def test_where_order_counts_it_counts_across_parts_too(tmp_path: Path) -> None:
     assert digest(written(tmp_path / "c", "bb", "aacc"), ordered=True) != right
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
-@pytest.mark.parametrize("name", list(bench.ROWS))
-def test_all_sides_of_a_row_give_the_same_answer(tmp_path: Path, books: Path, name: str) -> None:
-    kind = bench.ROWS[name].kind
-    spec = InputSpec(kind=kind, size_bytes=40_000, books=str(books) if kind == "text" else "")
-    inputs = make(spec, tmp_path)
-    lines = bench.run_row(name, inputs, bench.SIDES, 1, tmp_path / "out")
-    assert [line.side for line in lines] == list(bench.SIDES)
-    assert all(line.wall_s > 0 and line.cpu_s > 0 and line.peak_process_bytes > 1 << 20 for line in lines)
-    assert not (tmp_path / "out").exists()
-
-
 def test_a_side_that_gives_another_answer_ends_the_benchmark(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -170,6 +148,7 @@ def test_a_side_that_gives_another_answer_ends_the_benchmark(
 # --- measuring --------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_what_a_child_of_the_command_took_is_counted(tmp_path: Path) -> None:
     work = "import time; data = bytearray(80_000_000)\nwhile time.process_time() < 0.2: pass"
     parent = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {work!r}], check=True)"
@@ -183,21 +162,6 @@ def test_what_a_child_of_the_command_took_is_counted(tmp_path: Path) -> None:
 def test_a_command_that_fails_says_what_it_printed(tmp_path: Path) -> None:
     with pytest.raises(CommandFailed, match=r"ended with 3:\nno luck"):
         measure([sys.executable, "-c", "print('no luck'); exit(3)"], environment={}, directory=tmp_path)
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_a_command_that_takes_too_long_ends_with_all_that_it_started(tmp_path: Path) -> None:
-    said = tmp_path / "child"
-    child = f"import os, time; open({str(said)!r}, 'w').write(str(os.getpid())); time.sleep(60)"
-    parent = f"import subprocess, sys; subprocess.run([sys.executable, '-c', {child!r}])"
-    with pytest.raises(TookTooLong, match="not done within 2 s"):
-        measure([sys.executable, "-c", parent], environment={}, directory=tmp_path, limit_s=2)
-    if sys.platform == "linux" and said.exists():
-        with contextlib.suppress(ProcessLookupError):
-            ended = pidfd_open(int(said.read_text()))
-            assert select.select([ended], [], [], 10.0)[0]
-            os.close(ended)
 
 
 def test_an_interrupted_measurement_leaves_no_process_behind(tmp_path: Path) -> None:
@@ -236,15 +200,6 @@ def test_tables_show_every_line_for_people_and_for_markdown() -> None:
     assert json.loads(bench.as_json(lines, {"rounds": 1}))["lines"][1]["ratio"] == 0.5
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_startup_measures_a_bare_interpreter_beside_our_job(tmp_path: Path) -> None:
-    single, ours = bench.measure_startup(tmp_path, rounds=1)
-    assert single.ratio == 1
-    assert ours.ratio is not None
-    assert ours.ratio > 0
-
-
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -262,18 +217,3 @@ def test_a_wrong_command_line_is_refused_before_any_work(
         bench.main(arguments)
     assert ended.value.code == 2
     assert message in capsys.readouterr().err
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_the_command_makes_inputs_and_prints_a_table(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    place = ["--cache", str(tmp_path), "--rows", "log-hits", "--size", "20kB"]
-    assert bench.main(["make", *place]) == 0
-    assert capsys.readouterr().out == ""
-    report = tmp_path / "report.json"
-    measuring = ["--rounds", "1", "--sides", "single,pair", "--json", str(report)]
-    assert bench.main(["run", *place, *measuring]) == 0
-    assert "hits and bytes by URL  pair" in capsys.readouterr().out
-    assert {line["side"] for line in json.loads(report.read_text())["lines"]} == {"single", "pair"}

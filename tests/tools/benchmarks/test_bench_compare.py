@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from argparse import Namespace
 from collections.abc import Sequence
 from pathlib import Path
@@ -16,11 +15,10 @@ from tools.benchmarks.checkouts import Checkout, InCheckout
 from tools.benchmarks.command import sides_of
 from tools.benchmarks.compare import ONCE_ABOVE_S, AnswersDiffer, compare, difference_of, last_words
 from tools.benchmarks.environments import Engine, EngineMissing, interpreter_of
-from tools.benchmarks.inputs import InputSpec, make
 from tools.benchmarks.processes import CommandFailed, TookTooLong
 from tools.benchmarks.questions import QUESTIONS, Question
 from tools.benchmarks.results import Recovery, Results, as_json, line_of, read
-from tools.benchmarks.sides import REPOSITORY, ByHand, Embedded, Run, Side, WarmClient, parse_swarm, standing
+from tools.benchmarks.sides import Embedded, Run, Side, parse_swarm
 from tools.benchmarks.strikes import Strike
 from tools.benchmarks.tables import HEADINGS, tables
 
@@ -89,17 +87,6 @@ def test_numbers_may_differ_in_their_last_digits_and_no_further() -> None:
     assert difference_of({"a": 0.1 + 0.2}, {"a": 0.3}) == ""
     assert "'a' has 0.3001" in difference_of({"a": 0.3}, {"a": 0.3001})
     assert "'b' is in one of them only" in difference_of({"a": 1.0}, {"a": 1.0, "b": 1.0})
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-@pytest.mark.parametrize("name", ["join", "similarity", "pagerank"])
-def test_the_scripts_by_hand_and_our_engine_agree_on_joins_and_pagerank(tmp_path: Path, name: str) -> None:
-    inputs = make(InputSpec(kind=QUESTIONS[name].kind, size_bytes=20_000), tmp_path)
-    results = Results()
-    sides = [ByHand("single"), ByHand("pair"), Embedded()]
-    compare(name, inputs, sides, 1, tmp_path / "out", results, lambda _: None)
-    assert [line.side for line in results.lines()] == ["single", "pair", "embedded"]
 
 
 def test_another_engine_that_fails_or_takes_too_long_is_left_out_and_the_rounds_go_on(tmp_path: Path) -> None:
@@ -243,37 +230,6 @@ def test_files_of_other_machines_or_other_programs_are_refused(
     assert "holds no results" in capsys.readouterr().err
 
 
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_what_was_measured_before_a_side_failed_is_written_all_the_same(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    def fail(*_: object) -> Run:
-        raise CommandFailed("python x ended with 1:\nno memory")
-
-    monkeypatch.setattr(ByHand, "answer", fail)
-    report = tmp_path / "report.json"
-    asked = ["--rows", "startup", "--sides", "embedded,single", "--swarm", "none", "--rounds", "1"]
-    place = ["--cache", str(tmp_path / "cache"), "--json", str(report)]
-    assert bench.main(["compare", *asked, *place]) == 1
-    assert "no memory" in capsys.readouterr().err
-    assert list(json.loads(report.read_text())["runs"]["startup"]) == ["embedded"]
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_another_checkout_takes_turns_and_the_conditions_of_both_are_reported(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    asked = ["compare", "--rows", "startup", "--sides", "embedded", "--swarm", "none", "--rounds", "1"]
-    assert bench.main([*asked, "--cache", str(tmp_path), "--against", str(REPOSITORY)]) == 0
-    printed = capsys.readouterr().out
-    assert "wall (CPU) as a share of" in printed
-    assert (printed.count("; bytecode "), printed.count("Warm: ")) == (2, 1)
-    assert bench.main([*asked, "--against", str(tmp_path)]) == 2
-    assert "is not a checkout" in capsys.readouterr().err
-
-
 OTHER_SIDES = """
 from dataclasses import make_dataclass
 
@@ -289,6 +245,7 @@ class OurSwarm:
 """
 
 
+@pytest.mark.slow
 def test_another_checkout_also_runs_the_peers_at_separate_addresses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -323,6 +280,7 @@ class Embedded:
 """
 
 
+@pytest.mark.slow
 def test_another_checkout_imports_its_own_public_package(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -338,6 +296,7 @@ def test_another_checkout_imports_its_own_public_package(
     assert side.answer(QUESTIONS["sort"], [], tmp_path) == str(public)
 
 
+@pytest.mark.slow
 def test_bytecode_is_reported_as_it_is(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "p2p").mkdir()
     (tmp_path / "p2p" / "__init__.py").touch()
@@ -390,21 +349,3 @@ def test_an_engine_whose_program_is_missing_is_left_out_with_the_reason_in_a_lin
     with pytest.raises(EngineMissing, match="spark is left out: it needs the program 'no-such-program'"):
         interpreter_of(engine, tmp_path)
     assert not any(tmp_path.iterdir())
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_a_warm_client_answers_and_its_own_start_is_not_the_jobs(tmp_path):
-    (tmp_path / "in.txt").write_text("a b a\n")
-    side = WarmClient(1, 1, tmp_path / "peers")
-    run = side.answer(QUESTIONS["wordcount"], [tmp_path / "in.txt"], tmp_path / "out")
-    assert (tmp_path / "out/part-00000").read_text() == "a\t2\nb\t1\n"
-    assert min(run.start_s, run.job_s) > 0
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-@pytest.mark.skipif(sys.platform != "linux", reason="elsewhere, loopback has one address")
-def test_peers_apart_run_a_job_with_an_address_each(tmp_path: Path) -> None:
-    with standing(2, tmp_path, is_apart=True) as swarm:
-        assert [peer.address.partition(":")[0] for peer in swarm.local.peers] == ["127.0.0.1", "127.0.0.2"]

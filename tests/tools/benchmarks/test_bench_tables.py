@@ -23,6 +23,7 @@ def test_a_failed_table_is_named_and_the_next_still_runs(
     assert printed.err == "failed: broken\n"
 
 
+@pytest.mark.slow
 def test_the_default_run_measures_the_tables_of_the_page(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Checkout, "prepare", lambda _: {"version": "1", "bytecode": "cached"})
     ran = []

@@ -8,7 +8,7 @@ from tools.benchmarks.everyday.__main__ import OPERATIONS, main
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "operation",
-    [pytest.param(one, marks=pytest.mark.gate if one == "in.csv.gz:write" else ()) for one in OPERATIONS],
+    OPERATIONS,
 )
 def test_a_script_a_pool_duckdb_and_the_embedded_engine_agree(operation, tmp_path, capsys):
     sides = ["--sides", "script", "pool", "duckdb", "embedded"]

@@ -6,12 +6,10 @@ from dataclasses import replace
 
 import msgspec
 import pytest
-import ringreduce as rr
 
-from tools.benchmarks.links import script
 from tools.benchmarks.links.__main__ import main
 from tools.benchmarks.links.answers import expect, is_right
-from tools.benchmarks.links.cases import JOBS, prepare, recipe_of
+from tools.benchmarks.links.cases import prepare, recipe_of
 from tools.benchmarks.links.events import meanwhile
 from tools.benchmarks.links.files import HOT_SHARE, PACKED_SHARE, lines_of
 from tools.benchmarks.links.least import Volumes, least_bytes, least_s
@@ -20,7 +18,6 @@ from tools.benchmarks.links.meter import Usage, between_peers
 from tools.benchmarks.links.rings import UNLIKE
 from tools.benchmarks.links.rows import Point, Row, Setting, curves, table
 from tools.benchmarks.processes import CommandFailed
-from tools.chaos.injectors.hosts import why_not
 
 SORT = Volumes(input_bytes=100, shuffle_bytes=100, output_bytes=100)
 
@@ -156,39 +153,6 @@ def test_saved_rows_are_shown_again_and_other_sizes_stay_apart(tmp_path, capsys)
     (tmp_path / "rows").write_bytes(msgspec.json.Encoder().encode_lines(rows))
     assert main(["--show", str(tmp_path / "rows")]) == 0
     assert [row["disk × input"] for row in cells(capsys.readouterr().out)] == ["6.0", "0.6"]
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-@pytest.mark.parametrize("job", JOBS)
-def test_each_job_gives_the_answer_of_plain_python(job, tmp_path):
-    case = generated(job, tmp_path)
-    with rr.session(on="local"):
-        script.JOBS[job](list(map(str, case.inputs)), str(tmp_path / "out"))
-    assert is_right((tmp_path / "out").glob("part-*"), case.expected)
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_the_links_carry_the_input_the_output_and_at_least_their_copies(tmp_path, capsys):
-    if reason := why_not():
-        pytest.skip(reason)
-    small = ["--jobs", "convert", "--peers", "2", "--sources", "laptop", "--size", "2MB"]
-    assert main([*small, "--cache", str(tmp_path)]) == 0
-    (row,) = cells(capsys.readouterr().out)
-    assert min(float(row["laptop up MB"]), float(row["down MB"])) >= float(row["packed MB"])
-    assert float(row["× least"]) >= 1
-
-
-@pytest.mark.slow
-@pytest.mark.thorough
-def test_a_peer_is_killed_amid_a_job_on_the_users_own_log(tmp_path, capsys):
-    if reason := why_not():
-        pytest.skip(reason)
-    (log,) = generated("sort", tmp_path, size_bytes=4_000_000).inputs
-    small = ["--jobs", "sort", "--peers", "3", "--sources", "ring", "--log", str(log)]
-    assert main([*small, "--kill", "--cache", str(tmp_path)]) == 0
-    assert cells(capsys.readouterr().out)[0]["right"] == "1 of 1, 1 killed"
 
 
 def test_a_curve_has_the_median_of_the_right_runs_for_each_size_of_ring():

@@ -47,6 +47,7 @@ def test_a_quota_holds_only_while_it_is_enforced(
     assert (group / name).read_text() == free
 
 
+@pytest.mark.slow
 def test_a_sort_is_wrong_if_it_loses_a_line_or_swaps_its_parts(tmp_path: Path) -> None:
     file, _ = make_inputs(tmp_path, 10_000, None)
     lines = sorted(file.read_bytes().splitlines(keepends=True))

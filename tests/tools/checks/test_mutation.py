@@ -181,6 +181,13 @@ def test_edited_and_untracked_lines_have_changed_but_moved_and_deleted_ones_have
     assert changed_lines(project, "HEAD~") == {"membership/hall.py": {2, 11}, "membership/new.py": {1, 2}}
 
 
+def test_a_passage_that_has_moved_into_another_file_has_not_changed(project: Path) -> None:
+    commit(project, {"membership/small.py": "a = 1\n\nb = 2\nc = 3\n"})
+    (project / "membership/small.py").unlink()
+    (project / "membership/room.py").write_text(f"a = 1\nb = 2\nc = 3\nd = 4\n{PRODUCT}")
+    assert changed_lines(project, "HEAD") == {"membership/room.py": {4}}
+
+
 def test_bugs_since_a_commit_are_in_the_changed_lines_of_the_given_paths(
     project: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

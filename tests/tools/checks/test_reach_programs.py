@@ -10,7 +10,7 @@ from tools.checks.reach.programs import check
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_workers_equal_inline_or_the_difference_is_reported(tmp_path: Path) -> None:
     outcome = check(range(60), tmp_path)
     assert outcome.failures == []

@@ -61,7 +61,6 @@ def test_calls_see_what_they_see_on_one_machine(ring: Ring, seeds: range, event:
 
 @needs_fuse
 @pytest.mark.slow
-@pytest.mark.thorough
 def test_a_planted_mistake_is_found(tmp_path: Path) -> None:
     with closing(Ring(tmp_path, "no-stale")) as ring:
         assert on_mounts(judge(generate(range(3)), ring)).kind != EQUAL

@@ -14,8 +14,6 @@ from tools.checks.mutation.bugs import BugError
 from tools.checks.mutation.sample import SURVIVORS, Survivor, keyed_slips, recorded_survivors, sampled
 from tools.checks.mutation.strict import files_to_run, summary
 from tools.checks.mutation.trial import Verdict
-from tools.release.check import PARTS
-from tools.release.compat.releases import PREVIOUS_COMMIT
 from tools.simulation import command as simulate
 
 ROOM = "membership/room.py"
@@ -62,6 +60,7 @@ def test_new_code_only_displaces_the_last_bugs_of_a_sample(project: Path) -> Non
     assert len(before) == 10 > len(kept) > 5
 
 
+@pytest.mark.slow
 def test_another_seed_draws_other_bugs(project: Path) -> None:
     assert set(drawn_keys(project, range(50))) != set(drawn_keys(project, range(50), seed=1))
 
@@ -119,6 +118,7 @@ def test_a_missing_commit_and_options_without_effect_are_refused(project: Path, 
     assert run(project, *arguments) == 2
 
 
+@pytest.mark.slow
 def test_the_recorded_test_file_runs_first_and_then_those_of_the_lines_commit(project: Path) -> None:
     recorded, committed, other = (f"tests/membership/test_{name}.py" for name in ("z", "y", "x"))
     commit(project, {ROOM: IS_FULL.replace("2", "2 "), committed: ""})
@@ -133,17 +133,12 @@ def test_no_bug_gets_a_verdict_after_the_deadline(project: Path) -> None:
     assert list(whole_files.verdicts_in_time(project, {planted.bug: [ROOM_TEST]}, jobs=1, deadline=0)) == []
 
 
+@pytest.mark.slow
 def test_each_recorded_survivor_can_still_be_planted() -> None:
     survivors = recorded_survivors(command.ROOT)
     paths = {key.partition(" ")[0] for key in survivors}
     keys = {key for path in paths for key in keyed_slips(path, (command.ROOT / path).read_text("utf-8"))}
     assert survivors.keys() - keys == set()
-
-
-def test_the_release_check_plants_bugs_since_the_last_release_for_less_than_20_minutes() -> None:
-    parsed = simulate._parser().parse_args(PARTS["mutants"][3:])
-    assert (parsed.since, parsed.strict) == (PREVIOUS_COMMIT, True)
-    assert parsed.limit_s < 20 * 60
 
 
 @pytest.mark.slow

@@ -30,6 +30,7 @@ def test_two_cores_compile_two_files_at_once(monkeypatch: pytest.MonkeyPatch) ->
     assert objects == ["out/a.o", "out/b.o"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compiler", ["false", "no-such-compiler"])
 def test_a_build_goes_on_without_a_working_compiler(
     compiler: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

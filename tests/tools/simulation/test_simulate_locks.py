@@ -28,7 +28,6 @@ def test_a_hundred_histories_have_one_holder_at_a_time_and_end_with_nobody_waiti
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=lambda plant: plant.name)
 def test_a_mistake_is_found(plant: LockPlant) -> None:
     assert any(violates(seed, plant) for seed in range(200))
@@ -42,6 +41,7 @@ def violates(seed: int, plant: LockPlant) -> bool:
     return False
 
 
+@pytest.mark.slow
 def test_the_command_runs_seeds_and_says_what_happened(capsys: pytest.CaptureFixture[str]) -> None:
     assert simulate.main(["locks", "--seeds", "0:20"]) == 0
     said = capsys.readouterr().out

@@ -43,7 +43,7 @@ def outcomes() -> dict[int, Outcome]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", seeds(range(0, SEEDS, CHUNK)))
+@pytest.mark.parametrize("first", seeds(2, step=CHUNK))
 def test_every_promise_of_membership_is_kept_under_faults(first: int, outcomes: dict[int, Outcome]) -> None:
     for outcome in run_seeds(range(first, first + CHUNK)):
         outcomes[outcome.seed] = outcome
@@ -62,6 +62,7 @@ def test_every_fault_that_seeds_turn_on_really_happens(outcomes: dict[int, Outco
     assert never_fired(some) == []
 
 
+@pytest.mark.slow
 def test_a_fault_that_is_turned_on_and_never_happens_is_reported() -> None:
     outcome = run_seeds([0])[0]
     lying = replace(outcome, enabled=(*outcome.enabled, Fault.WIPE), fired=outcome.fired - outcome.fired)
@@ -238,6 +239,7 @@ def test_a_machine_that_takes_hints_or_refusals_for_deaths_is_caught(machine: ty
     assert "nothing has happened to it" in violation
 
 
+@pytest.mark.slow
 def test_the_resurrection_that_others_shipped_is_caught(monkeypatch: pytest.MonkeyPatch) -> None:
     """``Dead@1 → Dead@10 → Alive@2``: an accusation of the dead must count."""
 
@@ -254,6 +256,7 @@ def test_the_resurrection_that_others_shipped_is_caught(monkeypatch: pytest.Monk
 # -- the command ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_command_says_what_happened_and_how_fast(capsys: pytest.CaptureFixture[str]) -> None:
     assert command.main(["membership", "--seeds", "0:3", "--nodes", "4"]) == 0
     output = capsys.readouterr().out

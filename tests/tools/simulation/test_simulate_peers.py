@@ -10,6 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.seeds import seeds
 from tools.simulation.chance import child_random
 from tools.simulation.peers.command import first_noticing
 from tools.simulation.peers.disks import Disk, Disks
@@ -115,14 +116,9 @@ OF_PLANTS = {(PLANTS[plant].story, seed) for plant, seed in NOTICED_BY.items()}
 OF_STORIES = {(story_of(seed), seed) for seed in range(len(NAMES) - 1)}
 OF_DIVISIONS = {(DIVIDED, seed) for seed in (0, 18, 35)}  # quick restarts; a hurt pair; no fault
 OF_SAVES = {(SAVED, 2), (SAVED, 93)}  # calls fail while a peer leaves; all peers lose power
-ALWAYS = FOUND_BUGS | OF_DIVISIONS | OF_SAVES
-OTHERS = sorted((OF_PLANTS | OF_STORIES) - ALWAYS)
-LONG_STORIES = ("absence", "launch", "month")  # one seed takes as long as five others
-IN_GATE = ALWAYS.union(run for run in OTHERS[::30] if run[0] not in LONG_STORIES) - {(SAVED, 93)}
-PASSING = [
-    pytest.param(*run, marks=pytest.mark.gate if run in IN_GATE else ())
-    for run in sorted(ALWAYS.union(OTHERS))
-]
+PINNED = FOUND_BUGS | {(DIVIDED, 0), (SAVED, 2)}
+FIXED = OF_PLANTS | OF_STORIES | OF_DIVISIONS | OF_SAVES | PINNED
+PASSING = [pytest.param(*run, marks=pytest.mark.pinned if run in PINNED else ()) for run in sorted(FIXED)]
 
 
 @pytest.mark.slow
@@ -131,8 +127,10 @@ def test_peers_keep_their_promises(story: str, seed: int) -> None:
     assert run_seed(seed, story=story).violation == ""
 
 
-def test_the_gate_runs_every_seed_that_has_found_a_bug() -> None:
-    assert {one.values for one in PASSING if pytest.mark.gate in one.marks} >= FOUND_BUGS
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(20))
+def test_so_they_do_in_new_stories(seed: int) -> None:
+    assert run_seed(seed, story=story_of(seed)).violation == ""
 
 
 @pytest.mark.slow
@@ -150,7 +148,6 @@ def test_a_planted_mistake_replaces_a_name_that_the_product_has(plant: str) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS)
 def test_a_planted_mistake_breaks_a_promise(plant: str) -> None:
     """A change of the product may shift the pinned seed. Then a search follows, which can take minutes."""

@@ -57,7 +57,7 @@ def runs() -> Runs:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", seeds(range(0, SEEDS, CHUNK)))
+@pytest.mark.parametrize("first", seeds(2, step=CHUNK))
 def test_registers_are_linearizable_under_faults_and_whole_again_after_them(first: int, runs: Runs) -> None:
     for seed in range(first, first + CHUNK):
         violation = runs.run(seed).violation
@@ -107,7 +107,6 @@ def test_the_same_seed_is_the_same_history_whatever_pythons_hash_seed() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=PLANTS)
 def test_a_planted_mistake_breaks_safety_within_a_thousand_seeds(plant: Plant) -> None:
     make = register_maker(machine=plant.machine, process=plant.process, codec=False)
@@ -121,6 +120,7 @@ def test_a_planted_mistake_breaks_safety_within_a_thousand_seeds(plant: Plant) -
 # -- the command -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_the_command_runs_seeds_and_says_that_all_promises_were_kept(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

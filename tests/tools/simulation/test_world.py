@@ -93,6 +93,7 @@ def program_of(node: Node) -> Beating:
 # -- time ------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_hour_of_three_nodes_passes_without_waiting_and_every_timer_fires() -> None:
     world = beating_world()
     world.run(3600.0)
@@ -354,6 +355,7 @@ def test_no_more_nodes_are_down_at_a_time_than_allowed() -> None:
     assert most == 1
 
 
+@pytest.mark.slow
 def test_swarm_configuration_turns_each_fault_on_in_about_half_of_the_seeds() -> None:
     configs = [draw_swarm_config(seed, tuple(Fault), (10.0, 20.0)) for seed in range(400)]
     for fault in Fault:

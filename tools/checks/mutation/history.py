@@ -1,6 +1,6 @@
 """Asks git which lines have changed since a commit, and which tests changed together with them.
 
-Uncommitted edits and untracked files count as changes. A file that was only moved does not.
+Uncommitted edits and untracked files count as changes. A file or a passage that was only moved does not.
 """
 
 from __future__ import annotations
@@ -8,13 +8,14 @@ from __future__ import annotations
 import re
 import subprocess
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from tools.checks.mutation.bugs import BugError
 from tools.checks.mutation.reach import PACKAGES
 
 _MAX_RELATED_FILES = 4  # for each module; every one costs a traced run
+_MOVED_LINES = 3  # a shorter passage may equal a removed one by chance
 _HUNK = re.compile(r"^@@ \S+ \+(\d+)(?:,(\d+))? @@", re.MULTILINE)
 _NEW_PATH = re.compile(r"^\+\+\+ (.+\.py)$", re.MULTILINE)
 _TEST_FILE = re.compile(rf"tests/({'|'.join(PACKAGES)})/(.+/)?test_\w+\.py")
@@ -28,14 +29,26 @@ def changed_lines(root: Path, commit: str) -> dict[str, set[int]]:
     """
     options = ("--unified=0", "--find-renames", "--no-prefix", "--no-color", "--no-ext-diff")
     lines: dict[str, set[int]] = defaultdict(set)
-    for section in _git(root, "diff", *options, commit, "--", *PACKAGES).split("\ndiff --git "):
+    diff = _git(root, "diff", *options, commit, "--", *PACKAGES)
+    removed = {tuple(passage.values()) for passage in _passages(re.findall(r"(?m)^-(.*)", diff))}
+    for section in diff.split("\ndiff --git "):
         if header := _NEW_PATH.search(section):
             for first, count in _HUNK.findall(section):
                 lines[header[1]].update(range(int(first), int(first) + int(count or 1)))
+            for passage in _passages((root / header[1]).read_text("utf-8").split("\n")):
+                if tuple(passage.values()) in removed:
+                    lines[header[1]].difference_update(passage)
     for path in _untracked(root, *PACKAGES):
         if path.endswith(".py"):
             lines[path].update(range(1, len((root / path).read_bytes().splitlines()) + 1))
     return {path: numbers for path, numbers in lines.items() if numbers}
+
+
+def _passages(lines: Iterable[str]) -> Iterator[dict[int, str]]:
+    """Yield each run of `_MOVED_LINES` lines by their numbers, without the blank ones."""
+    filled = [(number, line) for number, line in enumerate(lines, 1) if line.strip()]
+    for first in range(len(filled) - _MOVED_LINES + 1):
+        yield dict(filled[first : first + _MOVED_LINES])
 
 
 def related_tests(root: Path, commit: str, modules: Iterable[str]) -> set[str]:

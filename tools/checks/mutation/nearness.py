@@ -20,7 +20,7 @@ from tools.checks.mutation.reach import PACKAGES, REACH_FILE
 from tools.checks.mutation.trees import Tree
 
 _CACHE = ".pytest_cache/reach"
-_MARKS = {"quick": "not slow", "gate": "not slow or gate", "all": ""}
+_MARKS = {"quick": "not slow", "gate": "not slow or guarantee or pinned", "all": ""}
 _FILES_AT_ONCE = 12
 _TRACED_CPU_LIMIT_S = 600
 

@@ -41,7 +41,7 @@ def files_to_run(
     root: Path, since: str, sample: Sequence[Planted], survivors: Mapping[str, Survivor]
 ) -> dict[Bug, list[str]]:
     """Return the test files for each bug, the likeliest to notice it first."""
-    reach = Reach(root, Selection(suite="gate", farthest=Distance.HELPED), [])
+    reach = Reach(root, Selection(suite="all", farthest=Distance.HELPED), [])
     changed = changed_tests(root, since)
     files = {}
     for planted in sample:

@@ -19,7 +19,7 @@ from tools.checks.mutation.last_test import LAST_TEST_FILE
 from tools.checks.mutation.trees import Tree
 from tools.checks.mutation.trial import Verdict
 
-_ROUNDS = ("not slow", "slow and gate")
+_ROUNDS = ("not slow", "slow")
 HANG_S = 60.0  # a test that takes longer has failed
 _CPU_LIMIT_S = 600
 _MAX_RUNS = 4  # of a round; each leaves out one more test that also fails without the bug

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from tools.release.environments import ROOT
 
-PREVIOUS = "0.14.0"
-PREVIOUS_COMMIT = "1c02cefa"
+PREVIOUS = "0.15.0"
+PREVIOUS_COMMIT = "d521fd45e"
 
 SAMPLES = ROOT / "tests" / "stored"
 

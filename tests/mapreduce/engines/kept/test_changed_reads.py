@@ -107,6 +107,7 @@ def lacking(rows, model=None):
 SENT = {"env": {"MODEL": "large"}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("model", [None, "the peer's"])
 def test_only_the_results_of_workers_that_lacked_a_variable_are_computed_again_once_it_is_sent(model):
     Run(ask, [0], **SENT), Run(ask, [1], model="large")
@@ -117,6 +118,7 @@ def test_only_the_results_of_workers_that_lacked_a_variable_are_computed_again_o
     assert (again.calls, again.warnings, again.has_failed) == ([], [], False)
 
 
+@pytest.mark.slow
 def test_a_rerun_that_still_lacks_it_pays_nothing_and_fails_again_unless_the_user_lacks_it_too(monkeypatch):
     lacking([0])
     again = lacking([0])
@@ -128,6 +130,7 @@ def test_a_rerun_that_still_lacks_it_pays_nothing_and_fails_again_unless_the_use
     assert (alike.calls, alike.warnings, alike.has_failed) == ([], [], False)
 
 
+@pytest.mark.slow
 def test_a_trial_does_not_end_the_failure_and_a_later_row_is_still_computed_again():
     lacking([0, 1, 2])
     assert Run(ask, [0, 1, 2], limit=1, **SENT).calls == [0]
@@ -136,12 +139,14 @@ def test_a_trial_does_not_end_the_failure_and_a_later_row_is_still_computed_agai
     assert Run(ask, [0, 1, 2], **SENT).calls == [2]
 
 
+@pytest.mark.slow
 def test_a_variable_that_only_the_peers_have_is_no_change(monkeypatch):
     monkeypatch.delenv("MODEL")
     Run(ask, [0], model="the peer's")
     assert not Run(ask, [0], model="the peer's").warnings
 
 
+@pytest.mark.slow
 def test_a_fallback_does_not_bring_back_a_result_that_lacked_something():
     def call(row):
         if os.getenv("MODEL"):
@@ -163,6 +168,7 @@ def transcribe(path):
         return ""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("folder", ["data/", ""])
 def test_the_results_of_rows_whose_files_were_missing_are_computed_again_once_these_are_shared(folder):
     paths = [f"{folder}{number}.txt" for number in range(2 * read_watch.MAX_CALL_FILES)]
@@ -175,6 +181,7 @@ def test_the_results_of_rows_whose_files_were_missing_are_computed_again_once_th
     assert not Run(transcribe, paths, share=[f"{folder}*.txt"]).calls
 
 
+@pytest.mark.slow
 def test_a_default_that_equals_the_users_value_costs_no_call():
     def call(row):
         pay(row)
@@ -190,6 +197,7 @@ def run_program(row):
     subprocess.run(["true", "Bearer " + "ey.hidden".upper(), "data/prompt.txt"], check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("notice", [None, Notice(notices.READ, "data/prompt.txt", "@1", "m2")])
 def test_a_command_line_is_not_stored_and_to_share_its_file_is_an_edit_unless_a_run_has_failed(notice):
     Path("data/prompt.txt").touch()
@@ -206,6 +214,7 @@ def run_with_model(row):
     subprocess.run(["true", "gpt-4.1", "prompt.txt"], check=True)
 
 
+@pytest.mark.slow
 def test_results_are_computed_again_only_once_although_the_peer_still_lacks_a_word():
     Path("prompt.txt").touch()
     assert Run(run_with_model, [0], notice=Notice(notices.READ, "prompt.txt", "", "m2")).has_failed
@@ -219,12 +228,14 @@ def by_name(row):
     return os.getenv(row.partition(" ")[0])
 
 
+@pytest.mark.slow
 def test_a_sent_variable_is_the_users_so_its_removal_is_an_edit(monkeypatch):
     Run(ask, [0], **SENT)
     monkeypatch.delenv("MODEL")
     assert "the variable `MODEL` is no longer set" in Run(ask, [0]).warnings[0]
 
 
+@pytest.mark.slow
 def test_results_without_a_key_are_computed_again():
     key = {"env": {"SERVICE_KEY": "1"}}
     with mock.patch.dict(os.environ, key["env"]), mock.patch.object(Peer, "lacked", ("SERVICE_KEY",)):
@@ -234,6 +245,7 @@ def test_results_without_a_key_are_computed_again():
         assert Run(by_name, ["SERVICE_KEY"], **key).calls
 
 
+@pytest.mark.slow
 def test_a_failure_for_one_variable_leaves_the_results_that_lacked_another(monkeypatch):
     monkeypatch.setenv("OTHER", "1")
     monkeypatch.setattr(Peer, "lacked", ("MODEL", "OTHER"))
@@ -245,18 +257,21 @@ def test_a_failure_for_one_variable_leaves_the_results_that_lacked_another(monke
     assert Run(by_name, ["OTHER", "MODEL"], env=meant).calls == ["MODEL"]
 
 
+@pytest.mark.slow
 def test_a_failure_does_not_hide_that_earlier_results_had_another_value():
     Run(ask, [0], env={"MODEL": "earlier"}), lacking([1])
     mended = Run(ask, [0, 1], **SENT)
     assert mended.calls == [0, 1]
 
 
+@pytest.mark.slow
 def test_what_only_a_library_has_sought_is_an_edit_only_once_it_is_sent():
     probe = in_library("os.getenv('MODEL')")
     runs = [Run(lambda row: (pay(row), probe()), [0], **options) for options in ({}, {}, SENT)]
     assert [(len(run.calls), len(run.warnings)) for run in runs] == [(1, 0), (0, 0), (1, 1)]
 
 
+@pytest.mark.slow
 def test_the_results_of_a_folder_that_was_listed_without_the_users_files_are_computed_again():
     def count(row):
         pay(row)
@@ -267,6 +282,7 @@ def test_the_results_of_a_folder_that_was_listed_without_the_users_files_are_com
     assert Run(count, [0], share=["data"]).calls == [0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "read", "is_needed"),
     [
@@ -289,6 +305,7 @@ def test_a_setting_or_a_key_that_a_library_lacked_is_sent_as_advised_but_a_probe
     assert (sent.calls, bool(sent.warnings)) == ([0], not is_needed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["MODEL", "OTHER"])
 def test_a_run_fails_for_a_dotenv_that_was_sought_elsewhere_if_it_has_a_missed_variable(name, monkeypatch):
     find = in_library("os.path.exists('/no/such/.env')", "dotenv.main")
@@ -307,6 +324,7 @@ def test_a_run_fails_for_a_dotenv_that_was_sought_elsewhere_if_it_has_a_missed_v
     assert (len(shared.calls), len(shared.warnings)) == (1, name != "MODEL")
 
 
+@pytest.mark.slow
 def test_a_detached_script_that_lacks_a_variable_as_its_workers_do_computes_their_results_again(monkeypatch):
     heard = []
     monkeypatch.delenv("MODEL")
@@ -318,6 +336,7 @@ def test_a_detached_script_that_lacks_a_variable_as_its_workers_do_computes_thei
     assert Run(ask, [0], **SENT).calls == [0]
 
 
+@pytest.mark.slow
 def test_a_result_that_lacked_something_is_no_example():
     lacking([0], "the peer's long name")
     Run(ask, [0], model="large", **SENT)
@@ -328,17 +347,20 @@ def test_a_result_that_lacked_something_is_no_example():
     assert b"large" in shown
 
 
+@pytest.mark.slow
 def test_a_shared_dotenv_is_not_missed_although_the_search_begins_elsewhere():
     find = in_library("os.path.exists('/no/such/.env')", "dotenv.main")
     Path(".env").write_text("MODEL=large")
     assert not any(Run(lambda row: find(), [0], share=[".env"]).warnings for _ in "12")
 
 
+@pytest.mark.slow
 def test_the_advised_run_goes_on_however_many_results_lacked_the_variable():
     lacking(range(MANY_RESULTS + 1))
     assert len(Run(ask, range(MANY_RESULTS + 1), **SENT).calls) == MANY_RESULTS + 1
 
 
+@pytest.mark.slow
 def test_to_set_a_variable_that_nobody_had_is_an_edit_and_is_guarded(monkeypatch):
     monkeypatch.delenv("MODEL")
     Run(ask, range(MANY_RESULTS + 1))
@@ -347,6 +369,7 @@ def test_to_set_a_variable_that_nobody_had_is_an_edit_and_is_guarded(monkeypatch
     assert not Run(ask, range(MANY_RESULTS + 1)).calls
 
 
+@pytest.mark.slow
 def test_the_results_of_a_run_that_was_killed_before_it_could_fail_are_not_trusted():
     Run(ask, [0], **SENT), Run(ask, [1])
     assert Run(ask, [0, 1]).has_failed

@@ -10,6 +10,7 @@ import pytest
 import ringreduce as rr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "change"),
     [

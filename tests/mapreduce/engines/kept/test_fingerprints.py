@@ -69,6 +69,7 @@ REACHED = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", REACHED)
 def test_what_a_function_reaches_counts_and_its_lines_do_not(take: Take, name: str) -> None:
     if "numpy" in REACHED[name]:
@@ -136,6 +137,7 @@ def test_a_new_plugin_counts_for_a_function_that_asks_for_entry_points(take: Tak
     assert with_group("console_scripts") == with_group("gui_scripts") != with_group("app.filters")
 
 
+@pytest.mark.slow
 def test_a_module_that_a_function_imports_counts_alike_before_and_after_its_import(take: Take) -> None:
     take("def f(): pass", {"own.py": "N = 1\ndef g(): return N"})
     exec("def f():\n    import own\n    return own.g()", names := {"__name__": "__main__"})

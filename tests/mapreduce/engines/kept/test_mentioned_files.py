@@ -40,6 +40,7 @@ def check_runs_again(rows: rr.Dataset[Any], changed: str, **params: str) -> None
     assert reused() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "changed"),
     [
@@ -70,6 +71,7 @@ def test_sql_names_files(text: str | bytes, changed: str) -> None:
     check_runs_again(rr.items([1]).map(lambda _: text), changed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", ["d/x/a.csv", "d/x/b.csv"])
 @pytest.mark.parametrize("pattern", ["d/x/*.csv", "d/x/*", "{}/d/*/*.csv", "**/*.csv", "./**/*.csv"])
 def test_a_pattern_counts_beside_a_file_that_python_opens(pattern: str, changed: str) -> None:
@@ -78,6 +80,7 @@ def test_a_pattern_counts_beside_a_file_that_python_opens(pattern: str, changed:
     check_runs_again(rr.items([1]).map(lambda _: (pattern, Path("d/x/notes").read_text())), changed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rows",
     [
@@ -96,21 +99,25 @@ def test_a_pattern_for_inputs_or_for_another_folder_adds_no_files(rows: rr.Datas
             assert session.reports[-1]["reuse"]["reused_tasks"] == run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("item", ["FROM 'a.csv'", Slotted("a.csv"), {"a.csv"}, b"a.csv"])
 def test_an_item_names_files(item: object) -> None:
     check_runs_again(rr.items([item]).map(bool), "a.csv")
 
 
+@pytest.mark.slow
 def test_a_bytes_constant_names_a_file() -> None:
     check_runs_again(rr.items([1]).map(lambda _: b"a.csv"), "a.csv")
 
 
+@pytest.mark.slow
 def test_a_path_goes_up_from_the_target_of_a_link() -> None:
     os.symlink("d/x", "link")
     Path("d/a.csv").write_text("3")
     check_runs_again(rr.items([Path.cwd() / "link/../a.csv"]).map(Path.read_text), "d/a.csv")
 
 
+@pytest.mark.slow
 def test_side_files_and_the_store_go_up_from_the_target_of_a_link() -> None:
     os.symlink("d/x", "link")
     rows = rr.items(["side"]).map(lambda name: Path(rr.task.side_file(name)).read_text())
@@ -121,11 +128,13 @@ def test_side_files_and_the_store_go_up_from_the_target_of_a_link() -> None:
     assert os.path.isdir("d/store")
 
 
+@pytest.mark.slow
 def test_the_sql_file_of_an_item_names_files() -> None:
     Path("q.sql").write_text("FROM 'a.csv'")
     check_runs_again(rr.items([Path("q.sql")]).map(Path.read_text), "a.csv")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("text", ['["y=1/a.csv"]', "path=y=1/a.csv", "path = y=1/a.csv"])
 def test_settings_name_a_file_in_a_hive_folder(text: str) -> None:
     os.mkdir("y=1")
@@ -134,6 +143,7 @@ def test_settings_name_a_file_in_a_hive_folder(text: str) -> None:
     check_runs_again(rr.items([1]).map(lambda _: Path("settings.ini").read_text()), "y=1/a.csv")
 
 
+@pytest.mark.slow
 def test_a_folder_counts_if_a_returned_generator_of_the_standard_library_lists_it() -> None:
     rows = rr.items([ord("d")]).flat_map(lambda letter: os.walk(chr(letter))).map(lambda found: found[2])
     check_runs_again(rows, "d/new.txt")
@@ -143,17 +153,20 @@ def test_a_long_run_of_wildcards_is_no_pattern() -> None:
     assert not list(matched_files(["'" + "*/" * 30_000 + ".a'"], 10))
 
 
+@pytest.mark.slow
 def test_long_sql_in_a_parameter_names_files() -> None:
     rows = rr.items([1]).map(lambda _: rr.task.params["query"])
     check_runs_again(rows, "a.csv", query=f"SELECT {'1, ' * 500} FROM 'a.csv'")
 
 
+@pytest.mark.slow
 def test_a_folder_counts_with_its_linked_folders() -> None:
     os.mkdir("e")
     os.symlink("../d", "e/link")
     check_runs_again(rr.items(["e"]).map(bool), "d/x/a.csv")
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not os.access("/dev/shm", os.W_OK), reason="needs /dev/shm")
 def test_a_file_in_shared_memory_is_no_device() -> None:
     with NamedTemporaryFile(dir="/dev/shm") as file:
@@ -166,6 +179,7 @@ def test_links_in_a_circle_do_not_make_a_folder_too_large_to_watch() -> None:
     assert state_of(TREE, "d") != TOO_LARGE
 
 
+@pytest.mark.slow
 def test_replacing_an_output_is_no_change_of_the_folder_that_holds_it() -> None:
     for _ in range(3):
         with rr.session(inline=True) as session:

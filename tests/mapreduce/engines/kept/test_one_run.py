@@ -71,12 +71,14 @@ def resumed(program: Callable[[], rr.Dataset[Any]], place: Path, **options: Any)
     return dict(runs[0][1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_a_resumed_random_shuffle_has_each_row_once(name: str, tmp_path: Path) -> None:
     reuse = resumed(PROGRAMS[name], tmp_path, inline=True)
     assert reuse["reused_tasks"] == (0 if name == "second shuffle" else reuse["tasks"] - 1)
 
 
+@pytest.mark.slow
 def test_reduce_tasks_are_reused_if_the_maps_give_the_same_rows_again(tmp_path: Path) -> None:
     reuse = resumed(lambda: unique().map(in_order).group(gather_or_fail, partitions=4), tmp_path, inline=True)
     assert reuse["reused_tasks"] == 3
@@ -106,6 +108,7 @@ def counts_of_two_runs(place: Path, **options: Any) -> list[str]:
     return [line for line in said if line.startswith(("counted: computed", "counted: reused"))]
 
 
+@pytest.mark.slow
 def test_steps_after_the_last_name_do_not_count_as_reusable(tmp_path: Path) -> None:
     said = counts_of_two_runs(tmp_path, inline=True)
     assert said == ["counted: computed 5 tasks", "counted: reused 5 of 5 tasks"]

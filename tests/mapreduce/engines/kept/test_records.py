@@ -72,6 +72,7 @@ def change_database() -> None:
         database.execute("pragma user_version = 3")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "change", "named"),
     [
@@ -119,6 +120,7 @@ def test_reads_through_a_descriptor_python_files_as_data_and_the_kinds_of_entrie
     assert run(rows)[0] == [read(1)]
 
 
+@pytest.mark.slow
 def test_a_file_counts_that_a_task_has_made_since_a_listing_lacked_it() -> None:
     def read(n: int) -> str:
         os.makedirs(folder := "c" + str(n), exist_ok=True)
@@ -132,6 +134,7 @@ def test_a_file_counts_that_a_task_has_made_since_a_listing_lacked_it() -> None:
     assert run(rr.items([1]).map(read))[0] == ["edited"]
 
 
+@pytest.mark.slow
 def test_the_file_of_an_item_counts_for_the_tasks_that_get_it_from_a_cache() -> None:
     load = cache(lambda path: Path(path).read_text().strip())
     rows = rr.items(["in/a", "in/b"], per_task=1).map(lambda path: load(path) + load(path[:-1] + chr(97)))
@@ -157,6 +160,7 @@ def test_the_file_of_an_item_counts_for_the_tasks_that_get_it_from_a_dict() -> N
         assert subprocess.check_output([sys.executable, "job.py"], text=True).split() == [text, text]
 
 
+@pytest.mark.slow
 def test_a_spawned_process_is_a_doubt() -> None:
     def spawn(_: int) -> int:
         from multiprocessing.util import spawnv_passfds
@@ -166,6 +170,7 @@ def test_a_spawned_process_is_a_doubt() -> None:
     assert "it starts the program sh" in run(rr.items([1]).map(spawn))[2]
 
 
+@pytest.mark.slow
 def test_a_file_that_an_earlier_task_has_read_counts_for_the_later_ones() -> None:
     class Scorer:
         def __init__(self) -> None:
@@ -181,6 +186,7 @@ def test_a_file_that_an_earlier_task_has_read_counts_for_the_later_ones() -> Non
     assert run(rr.read("in").map(Scorer))[:2] == ([2, 4], 0)
 
 
+@pytest.mark.slow
 def test_a_file_that_an_unkept_step_has_read_counts_for_the_step_after_it() -> None:
     first = rr.read("in").map(lambda line: (line, Path("k").read_text())).group(lambda _, ks: [(0, *ks)])
     rows = first.group(lambda key, ks: [(key, "".join(ks))])
@@ -189,6 +195,7 @@ def test_a_file_that_an_unkept_step_has_read_counts_for_the_step_after_it() -> N
     assert run(rows)[0] == [(0, "33")]
 
 
+@pytest.mark.slow
 def test_the_file_of_an_unkept_steps_item_counts_for_the_step_after_it() -> None:
     # Later tasks of the process do not inherit an item's file, so only the step's note can record it.
     first = rr.items(["k"]).map(lambda name: (1, Path(name).read_text())).group(lambda _, ks: [(0, *ks)])
@@ -198,6 +205,7 @@ def test_the_file_of_an_unkept_steps_item_counts_for_the_step_after_it() -> None
     assert run(rows)[0] == [(0, "3")]
 
 
+@pytest.mark.slow
 def test_a_file_that_an_item_names_costs_only_its_own_task() -> None:
     rows = rr.items(["in/a", Path("in/b"), "k"]).map(lambda path: Path(path).read_text())
     run(rows)
@@ -205,6 +213,7 @@ def test_a_file_that_an_item_names_costs_only_its_own_task() -> None:
     assert run(rows)[:2] == (["new", "2\n", "2"], 1)
 
 
+@pytest.mark.slow
 def test_what_tasks_write_does_not_count() -> None:
     def logging(line: str) -> str:
         os.makedirs("logs/today", exist_ok=True)
@@ -218,6 +227,7 @@ def test_what_tasks_write_does_not_count() -> None:
     assert run(rr.read("in").map(logging))[1] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["t.parquet", "tables"])
 def test_a_file_that_compiled_code_reads_is_found_by_its_name(place: str) -> None:
     arrow, parquet = pytest.importorskip("pyarrow"), pytest.importorskip("pyarrow.parquet")
@@ -229,12 +239,14 @@ def test_a_file_that_compiled_code_reads_is_found_by_its_name(place: str) -> Non
         assert (run(rows)[0], run(rows)[1]) == ([k, k], 0)
 
 
+@pytest.mark.slow
 def test_a_file_that_linecache_reads_counts() -> None:
     for text in ("1\n", "2\n"):
         Path("t1").write_text(text)
         assert run(rr.read("in").map(lambda _: linecache.updatecache("t" + str(1))[0]))[0] == [text] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["*.csv", "FROM '*.csv'", "FROM 'in/**/*.csv' LIMIT 1", "FROM 'in/t"])
 def test_the_files_that_a_pattern_matches_count(query: str) -> None:
     rows = rr.items([1]).map(lambda _: (query, Path("in/a").read_text()))
@@ -244,6 +256,7 @@ def test_the_files_that_a_pattern_matches_count(query: str) -> None:
         assert [run(rows)[1] for _ in "ab"] == [1, 0]
 
 
+@pytest.mark.slow
 def test_another_program_is_a_doubt_and_a_version_vouches_for_nothing_that_was_seen() -> None:
     rows = rr.read("in").map(lambda _: Path("k").read_text() + str(subprocess.call(["true"])))
     assert "it starts the program true" in run(rows)[2]
@@ -252,6 +265,7 @@ def test_another_program_is_a_doubt_and_a_version_vouches_for_nothing_that_was_s
     assert run(rows, 1)[0] == ["30", "30"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", ["in/a", "in/b"])
 def test_a_changed_file_of_one_task_does_not_hide_the_doubt_of_another(
     changed: str, capsys: pytest.CaptureFixture[str]
@@ -269,12 +283,14 @@ def test_a_changed_file_of_one_task_does_not_hide_the_doubt_of_another(
     assert "it starts the program true" in before_tasks
 
 
+@pytest.mark.slow
 def test_a_parameter_counts_only_for_the_steps_that_ask_for_parameters() -> None:
     rows = rr.read("in").map(int).keep("numbers").map(lambda n: n * rr.task.params["k"])
     run(rows, params={"k": 2})
     assert run(rows, params={"k": 3}) == ([3, 6], 2, "n: not reused: a parameter has changed")
 
 
+@pytest.mark.slow
 def test_touching_and_moving_a_project_cost_nothing_and_a_copy_has_its_own_files(
     project: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -293,11 +309,13 @@ def test_touching_and_moving_a_project_cost_nothing_and_a_copy_has_its_own_files
     assert run(rows())[1] == 0
 
 
+@pytest.mark.slow
 def test_an_edit_that_leaves_the_rows_equal_costs_nothing_after_it() -> None:
     run(rr.read("in").map(str.strip).keep("clean").map(len))
     assert run(rr.read("in").map(str.rstrip).keep("clean").map(len))[1] == 2
 
 
+@pytest.mark.slow
 def test_a_named_keep_is_checked_at_each_action_and_the_rounds_of_a_loop_stay() -> None:
     factor = 2
     with rr.session(inline=True, on_message=print):
@@ -314,6 +332,7 @@ def test_a_named_keep_is_checked_at_each_action_and_the_rounds_of_a_loop_stay() 
         assert (rows.collect(), state.collect()) == ([10, 20, 30], [6, 8])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", [lambda rows: rows.limit(5), lambda rows: rows.sample(1.0)])
 def test_a_keep_after_other_jobs_follows_edits_and_else_runs_nothing(verb: Any) -> None:
     factor = 2
@@ -331,6 +350,7 @@ def test_a_keep_after_other_jobs_follows_edits_and_else_runs_nothing(verb: Any) 
         assert rows.collect() == [1000, 2000, 3000]
 
 
+@pytest.mark.slow
 def test_a_keep_that_reuse_has_skipped_fails_if_it_has_changed_since() -> None:
     for outcome in nullcontext(), pytest.raises(rr.JobDefinitionError, match="computed only now"):
         with rr.session(inline=True, on_message=print):
@@ -342,6 +362,7 @@ def test_a_keep_that_reuse_has_skipped_fails_if_it_has_changed_since() -> None:
                 assert rows.collect() == [1, 2]
 
 
+@pytest.mark.slow
 def test_annotations_count_if_the_step_may_read_them() -> None:
     def typed(value: int) -> None: ...
 
@@ -351,6 +372,7 @@ def test_annotations_count_if_the_step_may_read_them() -> None:
     assert run(rows)[0] == ["float"]
 
 
+@pytest.mark.slow
 def test_two_keeps_of_one_helper_are_no_loop() -> None:
     def kept(name: str) -> rr.Dataset[str]:
         return rr.read(f"in/{name}").keep(name)
@@ -362,6 +384,7 @@ def test_two_keeps_of_one_helper_are_no_loop() -> None:
         assert first.collect() == ["30"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("link", [os.link, os.symlink])
 def test_a_file_counts_that_is_read_through_a_new_link(link: Any) -> None:
     def staged(letter: int) -> str:
@@ -375,6 +398,7 @@ def test_a_file_counts_that_is_read_through_a_new_link(link: Any) -> None:
     assert run(rows)[0] == ["30"]
 
 
+@pytest.mark.slow
 def test_a_commit_counts_that_lies_in_the_log_of_a_database() -> None:
     with closing(sqlite3.connect("k.db")) as database:
         database.execute("pragma journal_mode = wal")
@@ -384,6 +408,7 @@ def test_a_commit_counts_that_lies_in_the_log_of_a_database() -> None:
         assert run(rows)[0] == [3]
 
 
+@pytest.mark.slow
 def test_a_file_counts_that_a_query_names_below_the_home_directory(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HOME", os.path.abspath("in"))
     Path("q.sql").write_text("select *\nfrom '~/s.csv'")
@@ -394,6 +419,7 @@ def test_a_file_counts_that_a_query_names_below_the_home_directory(monkeypatch: 
     assert "s.csv` has changed" in run(rows)[2]
 
 
+@pytest.mark.slow
 def test_a_copy_of_the_environment_does_not_watch_every_folder_in_it(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SOME_ROOT", os.path.abspath("in"))
     rows = rr.items([0]).map(lambda _: len(dict(os.environ)) > 0)
@@ -461,6 +487,7 @@ def test_workers_of_a_session_run_a_module_as_it_is_now() -> None:
     assert done.stdout.splitlines() == ["[1, 2] 0", "[2, 4] 0", "[2, 4] 2"], done.stderr
 
 
+@pytest.mark.slow
 def test_a_file_in_a_folder_that_items_name_counts_for_all_their_tasks() -> None:
     def scores() -> rr.Dataset[str]:
         model = cache(lambda folder: Path(folder, "a").read_text())
@@ -471,6 +498,7 @@ def test_a_file_in_a_folder_that_items_name_counts_for_all_their_tasks() -> None
     assert run(scores())[0] == ["new", "new"]
 
 
+@pytest.mark.slow
 def test_an_outdated_part_beside_a_usable_one_is_no_reason() -> None:
     rows = rr.read("in").map(lambda _: Path("k").read_text())
     for k in "23":
@@ -507,12 +535,14 @@ def test_a_global_that_the_program_sets_does_not_make_its_whole_module_count() -
     assert (done.stdout, done.stderr) == ("[2, 2]\n", "n: reused 2 of 2 tasks\n")
 
 
+@pytest.mark.slow
 def test_a_module_of_ringreduce_under_another_name_is_not_the_users(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "alias.ringreduce", file_contents)
     rows = rr.read("in").map(lambda line: int(line) + 1)
     assert [run(rows)[1] for _ in "ab"] == [2, 0]
 
 
+@pytest.mark.slow
 def test_a_keep_that_stays_because_of_its_namesake_fails_once_it_is_outdated() -> None:
     def kept(name: str) -> rr.Dataset[str]:
         return rr.read(f"in/{name}").keep("both")
@@ -525,6 +555,7 @@ def test_a_keep_that_stays_because_of_its_namesake_fails_once_it_is_outdated() -
             first.collect()
 
 
+@pytest.mark.slow
 def test_keeps_that_one_line_has_made_before_any_action_follow_their_inputs() -> None:
     with rr.session(inline=True, on_message=print):
         both = [rr.read(f"in/{name}").keep(name) for name in "ab"]
@@ -533,6 +564,7 @@ def test_keeps_that_one_line_has_made_before_any_action_follow_their_inputs() ->
         assert [one.collect() for one in both] == [["30"], ["2"]]
 
 
+@pytest.mark.slow
 def test_keeps_with_their_own_names_stay_in_a_loop_that_runs_them() -> None:
     with rr.session(inline=True, on_message=print):
         rounds = []
@@ -542,6 +574,7 @@ def test_keeps_with_their_own_names_stay_in_a_loop_that_runs_them() -> None:
         assert [one.collect() for one in rounds] == [["11"], ["111"]]
 
 
+@pytest.mark.slow
 def test_each_write_through_a_memory_map_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(digest_cache, "SMALL_BYTES", 0)
     rows = rr.items([0]).map(lambda _: Path("k").read_bytes()[0])

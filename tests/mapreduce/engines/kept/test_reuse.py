@@ -66,6 +66,7 @@ def test_a_new_file_costs_its_own_map_task_and_the_reduce_task(logs: Path) -> No
     assert run() == (8, 10)
 
 
+@pytest.mark.slow
 def test_after_an_interruption_only_the_unfinished_tasks_run() -> None:
     job = rr.Job(words)
     with pytest.raises(KeyboardInterrupt), counted_tasks(interrupt_at=6):
@@ -73,12 +74,14 @@ def test_after_an_interruption_only_the_unfinished_tasks_run() -> None:
     assert run(job) == (6, 8)
 
 
+@pytest.mark.slow
 def test_the_steps_before_one_that_failed_are_not_run_again() -> None:
     with pytest.raises(JobError, match="ZeroDivisionError"):
         COUNT.then(rr.Job(lambda word, n: [(word, n // 0)])).run("logs", inline=True, keep="n")
     assert run(COUNT.then(rr.Job(lambda word, n: [(word, n // 1)]))) == (9, 10)
 
 
+@pytest.mark.slow
 def test_a_large_file_that_is_rewritten_with_its_size_and_time_is_read_again(
     logs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -91,6 +94,7 @@ def test_a_large_file_that_is_rewritten_with_its_size_and_time_is_read_again(
     assert run() == (7, 9)
 
 
+@pytest.mark.slow
 def test_a_task_that_read_a_changed_file_is_not_kept_for_the_earlier_content(
     logs: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -108,6 +112,7 @@ def test_a_task_that_read_a_changed_file_is_not_kept_for_the_earlier_content(
     assert run(rr.Job(editing)) == (1, 8)
 
 
+@pytest.mark.slow
 def test_a_task_that_knows_its_number_is_not_reused_under_another(logs: Path) -> None:
     job = rr.Job(lambda line: [(rr.task.task_id, line)])
     run(job)
@@ -115,6 +120,7 @@ def test_a_task_that_knows_its_number_is_not_reused_under_another(logs: Path) ->
     assert run(job) == (0, 9)
 
 
+@pytest.mark.slow
 def test_what_cannot_be_compared_is_named_and_reused_only_with_a_version() -> None:
     stream = (n for n in "a")
     job, told = rr.Job(lambda line: [(line, bool(stream))]), list[str]()
@@ -124,6 +130,7 @@ def test_what_cannot_be_compared_is_named_and_reused_only_with_a_version() -> No
     assert [run(job, keep=keep) for keep in ("n@1", "n@1", "n@2")] == [(0, 8), (8, 8), (0, 8)]
 
 
+@pytest.mark.slow
 def test_bad_records_of_reused_tasks_count_and_are_listed() -> None:
     job = rr.Job(lambda line: [(line, 1 // (line != "w3"))], add, on_bad_record="skip:1")
     assert [run(job), run(job)] == [(0, 9), (9, 9)]
@@ -142,6 +149,7 @@ def test_a_file_among_a_thousand_changes_at_most_two_tasks() -> None:
     assert len(tasks(range(1025)) - before) <= 2
 
 
+@pytest.mark.slow
 def test_the_store_stays_within_its_bound_and_spares_a_name_in_use() -> None:
     store, told = KeptDirectory(".ringreduce", 100.0), list[str]()
     run(keep="old")
@@ -179,6 +187,7 @@ class Point:
     x: int
 
 
+@pytest.mark.slow
 def test_a_loop_reads_each_round_in_place_and_computes_lost_rounds_again(tmp_path: Path) -> None:
     (temporary := tmp_path / "temporary").mkdir()
     with rr.session(inline=True, temp_dir=temporary):
@@ -195,6 +204,7 @@ def test_a_loop_reads_each_round_in_place_and_computes_lost_rounds_again(tmp_pat
     assert (list(temporary.glob("*/*")), os.path.exists(".ringreduce")) == ([], False)
 
 
+@pytest.mark.slow
 def test_a_lost_step_that_gives_other_rows_is_an_error(logs: Path) -> None:
     with rr.session(inline=True, on_message=print):
         rows = rr.read("logs").keep().keep("rows")  # so that it is not checked again
@@ -219,7 +229,7 @@ def test_several_outputs_are_one_job() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(12)))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_a_random_history_agrees_with_fresh_runs(seed: int) -> None:
     check(seed)
 
@@ -273,6 +283,7 @@ def test_an_edit_of_a_plugin_that_an_entry_point_loads_is_noticed(tmp_path: Path
         assert subprocess.check_output(command, text=True).split()[0] == number
 
 
+@pytest.mark.slow
 def test_a_part_that_the_store_has_lost_is_computed_again(monkeypatch: pytest.MonkeyPatch) -> None:
     job = rr.Job(words)
     run(job)

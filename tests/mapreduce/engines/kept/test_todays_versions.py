@@ -40,12 +40,14 @@ def run(prompt, rows=(1,), function=ask, **options):
     return cached(function, rows, **options)
 
 
+@pytest.mark.slow
 def test_each_prompt_is_paid_for_once_and_undoing_an_edit_finds_its_results():
     runs = [run(prompt) for prompt in "abcbac"]
     assert [one.rows for one in runs] == [[prompt] for prompt in "abcbac"]
     assert [len(one.calls) for one in runs] == [1, 1, 1, 0, 0, 0]
 
 
+@pytest.mark.slow
 def test_a_later_version_is_found_after_the_first_was_removed():
     run("a"), run("b")
     caches = LocalCaches(".ringreduce")
@@ -53,6 +55,7 @@ def test_a_later_version_is_found_after_the_first_was_removed():
     assert not run("b").calls
 
 
+@pytest.mark.slow
 def test_a_file_that_has_gone_is_an_edit():
     def call(_row):
         return os.path.exists("strict.txt")
@@ -63,6 +66,7 @@ def test_a_file_that_has_gone_is_an_edit():
     assert cached(call).rows == [False, False]
 
 
+@pytest.mark.slow
 def test_a_file_that_only_a_failed_call_has_missed_is_no_edit():
     def call(row):
         return paid(row) == 1 or Path("late.txt").read_text()
@@ -74,6 +78,7 @@ def test_a_file_that_only_a_failed_call_has_missed_is_no_edit():
     assert cached(call).calls == ["2"]
 
 
+@pytest.mark.slow
 def test_a_text_accepts_one_change_of_a_file_and_not_the_next():
     run("a", [1])
     [text] = run("b", []).texts
@@ -81,6 +86,7 @@ def test_a_text_accepts_one_change_of_a_file_and_not_the_next():
     assert run("c", [1, 3], ignore_edits=text).rows == ["c", "c"]
 
 
+@pytest.mark.slow
 def test_a_text_for_a_mend_of_the_code_does_not_accept_a_later_change_of_a_file():
     def mended(row):
         return ask(row).strip()
@@ -93,6 +99,7 @@ def test_a_text_for_a_mend_of_the_code_does_not_accept_a_later_change_of_a_file(
     assert run("b", MANY, mended, ignore_edits=text, on_change={"prompts": "redo"}).rows == ["b"] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("way", "expected"), [(0, "b"), (1, "a")])
 def test_a_script_fails_before_it_pays_for_many_and_either_printed_option_goes_on(way, expected):
     run("a", MANY)
@@ -104,6 +111,7 @@ def test_a_script_fails_before_it_pays_for_many_and_either_printed_option_goes_o
     assert (done.rows, done.warnings) == ([expected] * 3, [])
 
 
+@pytest.mark.slow
 def test_a_look_at_a_few_rows_goes_on_and_does_not_end_the_guard():
     run("a", MANY)
     write("prompts/main.txt", "b")
@@ -115,6 +123,7 @@ def test_a_look_at_a_few_rows_goes_on_and_does_not_end_the_guard():
     assert not run("b", [0]).calls
 
 
+@pytest.mark.slow
 def test_a_terminal_counts_down_instead_unless_the_change_is_agreed(monkeypatch):
     monkeypatch.setattr(sys.stderr, "isatty", lambda: True)
     monkeypatch.setattr(cached_runs.time, "sleep", lambda _: None)
@@ -122,6 +131,7 @@ def test_a_terminal_counts_down_instead_unless_the_change_is_agreed(monkeypatch)
     assert ["the calls begin" in str(one.events) for one in runs] == [False, True, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["prompts/main.txt", "./prompts/", Path("prompts"), ".", "absolute"])
 def test_to_keep_a_file_or_its_folder_is_no_edit_and_stays_with_todays_results(name):
     rule = {os.path.abspath("prompts") if name == "absolute" else name: "keep"}
@@ -135,6 +145,7 @@ def test_a_wrong_on_change_is_refused(given):
         rr.items([1]).map(abs, cache="c", on_change=given)
 
 
+@pytest.mark.slow
 def test_a_keep_follows_a_changed_file():
     for prompt in "ab":
         write("prompts/main.txt", prompt)
@@ -146,6 +157,7 @@ def execute(statement):
         return database.execute(statement).fetchall()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mode", ["delete", "wal"])
 @pytest.mark.parametrize(("statement", "count"), [("SELECT * FROM t", 2), ("INSERT INTO t VALUES (0)", 0)])
 def test_a_database_counts_unless_the_calls_write_it(statement, count, mode):
@@ -159,6 +171,7 @@ def test_a_database_counts_unless_the_calls_write_it(statement, count, mode):
     assert len(cached(call).calls) == count
 
 
+@pytest.mark.slow
 def test_what_was_computed_after_an_edit_during_the_run_does_not_return_when_that_is_undone():
     def editing(*_):
         """Stand for an editor, which no listener hears."""
@@ -192,6 +205,7 @@ def earlier_read(version):
     return Read.of(EARLIER_FILE, name, earlier_state_of_file(name), USER, version)
 
 
+@pytest.mark.slow
 def test_a_file_that_0_14_has_sampled_costs_no_call_and_then_counts_as_a_whole():
     text = "a" * (2 << 20)
     as_0_14(text)
@@ -199,6 +213,7 @@ def test_a_file_that_0_14_has_sampled_costs_no_call_and_then_counts_as_a_whole()
     assert run(text[:70_000] + "b" + text[70_001:]).calls
 
 
+@pytest.mark.slow
 def test_a_text_of_0_14_still_accepts_its_change():
     version = as_0_14("a")
     write("prompts/main.txt", "b")

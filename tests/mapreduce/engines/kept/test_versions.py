@@ -171,6 +171,7 @@ STATES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EDITS | EDITS_IN_LIBRARIES)
 def test_an_edit_changes_the_version_but_comments_other_code_and_the_place_do_not(
     name: str, scripts: Scripts
@@ -184,23 +185,26 @@ def test_an_edit_changes_the_version_but_comments_other_code_and_the_place_do_no
     assert scripts.version(f"# a comment\ndef other(): pass\n{reformatted}") == first
 
 
-@pytest.mark.gate
+@pytest.mark.slow
 def test_the_value_of_a_keyword_only_default_belongs_to_the_version(scripts: Scripts) -> None:
     source = "N = {}\ndef f(r, *, n=N): return n"
     assert scripts.version(source.format(1)).digest != scripts.version(source.format(2)).digest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STATES)
 def test_trying_the_function_is_no_edit(name: str, scripts: Scripts) -> None:
     assert scripts.version(STATES[name] + "\nf('a row')") == scripts.version(STATES[name])
 
 
+@pytest.mark.slow
 def test_versions_are_those_that_were_stored_on_any_python(scripts: Scripts) -> None:
     stored = Path(__file__).with_name("stored_versions.txt").read_text().splitlines()
     sources = {name: source.replace("$", "1") for name, source in (EDITS | STATES).items()}
     assert [f"{scripts.version(source).digest.hex()} {name}" for name, source in sources.items()] == stored
 
 
+@pytest.mark.slow
 def test_a_change_is_named_but_no_value_is_stored(scripts: Scripts) -> None:
     old = scripts.version("KEY, A = {'secret': 'secret'}, 1\ndef f(r): return KEY, A")
     new = scripts.version("KEY, A = {'secret': 'other'}, 1\ndef f(r): return KEY, A")
@@ -214,6 +218,7 @@ def test_a_docstring_that_nothing_reads_is_a_comment(scripts: Scripts) -> None:
     assert scripts.version("import requests\ndef f(r: str):\n 'Ask.'\n return requests") == plain
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "kind", ["from argparse import Namespace as S", "@dataclass\nclass S: a: int; b: int"]
 )
@@ -227,6 +232,7 @@ def test_only_the_settings_that_may_be_read_count(kind: str, form: str, scripts:
         assert version(expression, 1, 1) != version(expression, 1, 2)
 
 
+@pytest.mark.slow
 def test_only_the_parameters_that_may_be_read_count(scripts: Scripts) -> None:
     def counting(expression: str) -> str:
         source = f"def f(r): return {expression}"
@@ -241,6 +247,7 @@ def test_only_the_parameters_that_may_be_read_count(scripts: Scripts) -> None:
     assert counting("task.params['a'], task.params[r]") == "ab"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [
@@ -265,6 +272,7 @@ def test_the_running_code_counts_although_its_file_was_edited(scripts: Scripts) 
     assert version_of(main.f, 1, {}).digest != scripts.version("def f(r): return 'new'").digest
 
 
+@pytest.mark.slow
 def test_a_module_that_workers_would_find_edited_has_a_version_of_its_own(scripts: Scripts) -> None:
     function = scripts.run("from own_helper import f", "def f(r): return 1").f
     versions = [version_of(function, 1, {}).digest]
@@ -275,6 +283,7 @@ def test_a_module_that_workers_would_find_edited_has_a_version_of_its_own(script
     assert len(set(versions)) == 3
 
 
+@pytest.mark.slow
 def test_a_reloaded_module_has_the_version_of_a_new_process(scripts: Scripts) -> None:
     source = "from own_helper import f"
     scripts.version(source, "def f(r): return 1")
@@ -297,6 +306,7 @@ def test_a_notebook_has_the_version_of_a_script(scripts: Scripts, monkeypatch: p
     assert version_of(names["f"], 1, {}).digest == scripts.version("\n".join(cells[:2])).digest
 
 
+@pytest.mark.slow
 def test_the_code_behind_a_magic_counts_like_any_other(scripts: Scripts) -> None:
     def version(cell: str) -> Version:
         history = [f"get_ipython().run_cell_magic('time', '', {cell!r})"]
@@ -305,6 +315,7 @@ def test_the_code_behind_a_magic_counts_like_any_other(scripts: Scripts) -> None
     assert scripts.version(LAZY) == version(LAZY + "f(1)") != version(LAZY + "M = [7]")
 
 
+@pytest.mark.slow
 def test_a_model_that_was_set_at_the_prompt_counts(scripts: Scripts) -> None:
     main = scripts.run("from own_helper import f", LAZY)
     del main.__file__
@@ -323,6 +334,7 @@ def test_a_value_that_cannot_be_compared_is_a_doubt(scripts: Scripts) -> None:
     assert version_of(main.f, 1, {}).doubts == ("X: a generator cannot be compared",)
 
 
+@pytest.mark.slow
 def test_the_command_line_counts_if_the_function_reads_it(scripts, monkeypatch):
     def digests(argument):
         monkeypatch.setattr(sys, "argv", ["script.py", argument])
@@ -388,6 +400,7 @@ MIXIN = "class Text:\n def __str__(self): return 'a'\n@dataclass\nclass Report(T
 PLAIN_REPORT = "@dataclass\nclass Report: pass\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new", "is_alike_without_rows"),
     [
@@ -418,6 +431,7 @@ def test_a_class_is_an_edit_only_if_a_row_may_have_it(
     assert used(Job(main.f)) == today.digest
 
 
+@pytest.mark.slow
 def test_a_row_may_have_any_class_that_workers_can_import(scripts: Scripts) -> None:
     source = "from own_helper import Report\n" + ASKING
     first = scripts.version(source, IMPORTS + "PROMPT = ''\n" + REPORT)

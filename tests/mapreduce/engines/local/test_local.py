@@ -67,6 +67,7 @@ def test_counts_are_the_same_for_every_split_size_and_agree_with_a_counter(place
         assert parts == {"_SUCCESS": b"", "part-00000": expected}
 
 
+@pytest.mark.slow
 def test_parts_hold_each_key_once_and_in_key_order(place: Place) -> None:
     path = place.write("text.txt", TEXT)
     parts = place.parts(Job(words(), totals()), path, partitions=5, split_bytes=KIB)
@@ -79,6 +80,7 @@ def test_parts_hold_each_key_once_and_in_key_order(place: Place) -> None:
     assert sum(map(bool, rows)) == 5, "the keys are spread"
 
 
+@pytest.mark.slow
 def test_values_come_in_the_order_of_the_input(place: Place) -> None:
     path = place.lines(*(f"{number % 3} {number}" for number in range(200)))
 
@@ -91,6 +93,7 @@ def test_values_come_in_the_order_of_the_input(place: Place) -> None:
     assert outcome.pairs == [(key, list(range(key, 200, 3))) for key in range(3)]
 
 
+@pytest.mark.slow
 def test_several_inputs_are_read_in_the_order_given(place: Place) -> None:
     paths = [place.write(name, f"{name}\n") for name in ("b.txt", "a.txt", "c.txt")]
     job = Job(lambda line: [(None, (line, task.input_path))], lambda key, values: [(key, list(values))])
@@ -145,13 +148,13 @@ def test_an_empty_input_is_a_job_with_an_empty_result(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_empty_files_among_others_change_nothing(place: Place) -> None:
     full, empty = place.write("full.txt", TEXT), place.write("empty.txt", "")
     job = Job(words(), totals())
     assert place.run(job, empty, full, empty).pairs == place.run(job, full).pairs
 
 
+@pytest.mark.slow
 def test_standard_input_is_read_like_a_file(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(TEXT.encode())))
     outcome = place.run(Job(words(), totals()), "-", split_bytes=KIB, workers=2)
@@ -179,6 +182,7 @@ def test_a_line_is_read_once_wherever_the_splits_fall(place: Place) -> None:
         assert [line for line, _ in outcome.pairs] == expected, split_bytes
 
 
+@pytest.mark.slow
 def test_another_encoding_is_read(place: Place) -> None:
     path = place.write("latin.txt", "Straße\nGröße\n".encode("latin-1"))
     job = Job(ones(), totals(), reader=Text("latin-1"))

@@ -19,6 +19,7 @@ from tests.mapreduce.conftest import COUNTS, KIB, TEXT, Place, ones, totals, wor
 # --- results -------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_result_can_be_iterated_again_until_it_is_closed(place: Place) -> None:
     result = Job(words(), totals()).run(place.write("text.txt", TEXT), temp_dir=str(place.temp), workers=1)
     assert isinstance(result, Result)
@@ -29,6 +30,7 @@ def test_a_result_can_be_iterated_again_until_it_is_closed(place: Place) -> None
     result.close()
 
 
+@pytest.mark.slow
 def test_a_result_that_is_closed_says_so(place: Place) -> None:
     result = Job(ones(), totals()).run(place.lines("a"), temp_dir=str(place.temp), workers=1, partitions=2)
     begun = iter(result)
@@ -39,12 +41,14 @@ def test_a_result_that_is_closed_says_so(place: Place) -> None:
             list(pairs)
 
 
+@pytest.mark.slow
 def test_a_result_that_is_no_longer_used_closes_itself(place: Place) -> None:
     result = Job(words(), totals()).run(place.lines("a"), temp_dir=str(place.temp), workers=1)
     assert list(place.temp.glob("*/run-*")) != []
     del result  # the fixture sees that nothing is left
 
 
+@pytest.mark.slow
 def test_a_result_with_an_output_directory_is_read_there(place: Place) -> None:
     output = str(place.root / "out")
     with Job(words(), totals()).run(place.lines("a"), output=output, temp_dir=str(place.temp)) as result:
@@ -53,6 +57,7 @@ def test_a_result_with_an_output_directory_is_read_there(place: Place) -> None:
             list(result)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("told", ["on_message", "on_progress"])
 def test_a_failure_of_the_callers_own_function_comes_back_as_it_was(place: Place, told: str) -> None:
     broken = BrokenPipeError(32, "Broken pipe")
@@ -68,6 +73,7 @@ def test_a_failure_of_the_callers_own_function_comes_back_as_it_was(place: Place
     assert failed.value is broken
 
 
+@pytest.mark.slow
 def test_the_report_tells_what_the_job_did(place: Place) -> None:
     path = place.write("text.txt", TEXT)
     report = place.run(Job(words(), totals()), path, split_bytes=KIB, partitions=3).report
@@ -98,6 +104,7 @@ def test_the_report_tells_what_the_job_did(place: Place) -> None:
 # --- what is asked for ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_paths_may_be_path_objects(place: Place) -> None:
     output = place.root / "out"
     with Job(words(), totals()).run(Path(place.lines("a")), temp_dir=place.temp, output=output) as result:

@@ -21,6 +21,7 @@ from tests.mapreduce.conftest import COUNTS, KIB, TEXT, Place, ones, totals, wor
 # --- kinds of steps ------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_step_without_a_reducer_keeps_the_order_of_the_input(place: Place) -> None:
     path = place.write("text.txt", TEXT)
     outcome = place.run(Job(lambda line: [(line, len(line))]), path, split_bytes=KIB, workers=2)
@@ -30,6 +31,7 @@ def test_a_step_without_a_reducer_keeps_the_order_of_the_input(place: Place) -> 
     assert outcome.report["shuffle_bytes"] == 0
 
 
+@pytest.mark.slow
 def test_the_identity_reducer_sorts_by_key_and_leaves_the_rest(place: Place) -> None:
     lines = [f"{Random(number).randint(0, 50):02} {number}" for number in range(300)]
     job = Job(lambda line: [tuple(line.split())], identity)
@@ -37,6 +39,7 @@ def test_the_identity_reducer_sorts_by_key_and_leaves_the_rest(place: Place) -> 
     assert outcome.pairs == sorted((tuple(line.split()) for line in lines), key=lambda pair: pair[0])
 
 
+@pytest.mark.slow
 def test_a_generator_a_list_or_nothing_may_be_given(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "nothing":
@@ -53,7 +56,6 @@ def test_a_generator_a_list_or_nothing_may_be_given(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_whatever_can_be_called_serves_as_a_function(place: Place) -> None:
     class Counting:
         def __init__(self, step: int) -> None:
@@ -92,6 +94,7 @@ def test_values_are_sorted_within_their_keys(place: Place) -> None:
     assert run(abs) == {key: sorted(values, key=abs) for key, values in unsorted.items()}
 
 
+@pytest.mark.slow
 def test_values_of_all_types_can_be_sorted(place: Place) -> None:
     mixed = [("t", 2), "text", 3, None, 2.5, [1, 2], b"bytes", True, -1, [1, "x"]]
     job = Job(
@@ -121,6 +124,7 @@ def test_a_batch_mapper_counts_what_a_mapper_counts(place: Place, kind: str) -> 
     assert dict(outcome.pairs) == COUNTS
 
 
+@pytest.mark.slow
 def test_a_reader_of_the_job_is_used(place: Place) -> None:
     path = place.write("records.bin", b"".join(b"%03d" % (number % 7) for number in range(100)))
     job = Job(lambda record: [(int(record), 1)], totals(), reader=FixedLength(3))
@@ -188,6 +192,7 @@ def test_a_later_step_reads_splits_of_the_size_asked_for(place: Place) -> None:
     assert len({name for _, name in outcome.pairs}) > 2
 
 
+@pytest.mark.slow
 def test_keys_and_values_of_all_kinds_pass_from_step_to_step(place: Place) -> None:
     strange: list[Any] = [
         (("a", None, (1, 2.5)), {"k": (1, [2])}),
@@ -235,7 +240,6 @@ def test_borders_of_a_total_order_do_not_depend_on_workers_or_splits(place: Plac
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_total_order_bears_few_keys_and_none(place: Place) -> None:
     job = Job(words(), totals(), partitioner=TotalOrder())
     same = place.parts(job, place.lines(*["same"] * 100), partitions=4, split_bytes=50)
@@ -243,6 +247,7 @@ def test_a_total_order_bears_few_keys_and_none(place: Place) -> None:
     assert place.run(job, place.write("empty.txt", ""), partitions=4).pairs == []
 
 
+@pytest.mark.slow
 def test_a_later_step_can_be_in_total_order(place: Place) -> None:
     steps = {
         "count": Step(mapper=words(), reducer=totals(), partitions=3),

@@ -19,6 +19,7 @@ from mapreduce.reports.report.progress import Progress
 from tests.mapreduce.conftest import COUNTS, KIB, TEXT, Place, totals, words
 
 
+@pytest.mark.slow
 def test_setup_and_teardown_run_once_in_every_task(place: Place) -> None:
     def setup() -> None:
         task.counters["set up"] += 1
@@ -33,6 +34,7 @@ def test_setup_and_teardown_run_once_in_every_task(place: Place) -> None:
     assert outcome.counters == {"set up": tasks, "torn down": tasks}
 
 
+@pytest.mark.slow
 def test_counters_are_exact(place: Place) -> None:
     def mapper(line: str) -> Any:
         task.counters["lines"] += 1
@@ -49,6 +51,7 @@ def test_counters_are_exact(place: Place) -> None:
     assert outcome.counters == outcome.report["counters"] == expected
 
 
+@pytest.mark.slow
 def test_a_task_knows_where_it_is(place: Place) -> None:
     def mapper(line: str) -> Any:
         yield "map", (task.step, task.task_id, task.attempt, task.input_path)
@@ -66,7 +69,6 @@ def test_a_task_knows_where_it_is(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_parameters_are_the_jobs_defaults_overlaid_by_what_is_given(place: Place) -> None:
     job = Job(
         lambda line: [(name, task.params[name]) for name in sorted(task.params)], params={"k": 1, "n": 2}
@@ -77,6 +79,7 @@ def test_parameters_are_the_jobs_defaults_overlaid_by_what_is_given(place: Place
     assert place.run(job, path, params=given).pairs == [("k", 1), ("more", None), ("n", [3])]
 
 
+@pytest.mark.slow
 def test_side_files_are_found_by_name(place: Place) -> None:
     stop = place.write("lists/stop.txt", "the\nof\n")
 
@@ -89,6 +92,7 @@ def test_side_files_are_found_by_name(place: Place) -> None:
     assert place.run(job, place.lines("the end of the world")).pairs == [("end", 1), ("world", 1)]
 
 
+@pytest.mark.slow
 def test_a_lock_excludes_and_its_tokens_grow(place: Place) -> None:
     counter = place.write("counter", "0")
 
@@ -108,6 +112,7 @@ def test_a_lock_excludes_and_its_tokens_grow(place: Place) -> None:
     assert sorted(other for _, (_, other) in outcome.pairs) == list(range(1, 61))
 
 
+@pytest.mark.slow
 def test_the_status_of_a_task_is_shown_with_the_progress(place: Place) -> None:
     seen: list[Progress] = []
 
@@ -124,6 +129,7 @@ def test_the_status_of_a_task_is_shown_with_the_progress(place: Place) -> None:
     assert (last["reduce"].done, last["reduce"].total) == (1, 1)
 
 
+@pytest.mark.slow
 def test_what_user_code_prints_is_passed_on(place: Place) -> None:
     def mapper(line: str) -> Any:
         print("out", line)
@@ -135,7 +141,6 @@ def test_what_user_code_prints_is_passed_on(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_user_code_may_change_its_directory(place: Place, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(place.root)
     place.lines("a", "b")

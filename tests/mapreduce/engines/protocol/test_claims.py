@@ -34,7 +34,6 @@ def test_a_task_is_the_first_peers_clockwise_that_has_room_for_it(ring: Ring, ke
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(rings, st.integers(0, 200))
 def test_no_peer_has_more_than_its_share_and_a_quarter(ring: Ring, count: int) -> None:
     keys = [f"split {number}" for number in range(count)]

@@ -104,6 +104,8 @@ class Stage:
         return call._replace(trial=Trial.NO_WITNESS, witness_row=max(others))
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @pytest.mark.parametrize("first_seed", range(0, 1_500, 500))
 def test_a_job_fails_or_skips_exactly_the_bad_rows(first_seed):
     for seed in range(first_seed, first_seed + 500):

@@ -32,7 +32,6 @@ NUMBERED = tuple(f"line {number}" for number in range(20))
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_exception_in_a_mapper_names_step_task_attempt_and_place(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "line 7":
@@ -53,6 +52,7 @@ def test_an_exception_in_a_mapper_names_step_task_attempt_and_place(place: Place
     assert sum(line.startswith("  File ") for line in details) == 1, "only the user's own frames"
 
 
+@pytest.mark.slow
 def test_a_place_is_exact_in_every_batch_split_and_line_end(place: Place) -> None:
     def mapper(line: str) -> Any:
         return [(line, 1)] if "x" not in line else 1 / 0
@@ -63,6 +63,7 @@ def test_a_place_is_exact_in_every_batch_split_and_line_end(place: Place) -> Non
     assert f"at {path}, line 37,001 (byte 296,003): ZeroDivisionError: division by zero" in str(error)
 
 
+@pytest.mark.slow
 def test_an_exception_in_a_reducer_names_the_key(place: Place) -> None:
     def reducer(key: str, values: Any) -> Any:
         if key == "line 7":
@@ -73,6 +74,7 @@ def test_an_exception_in_a_reducer_names_the_key(place: Place) -> None:
     assert str(error) == "step 'main', task reduce-00000, attempt 1 of 1 at key 'line 7': KeyError: 'lost'"
 
 
+@pytest.mark.slow
 def test_a_failing_step_of_several_is_named_with_the_key_it_read(place: Place) -> None:
     steps = {
         "count": Step(mapper=ones(), reducer=totals()),
@@ -127,6 +129,7 @@ def test_an_exception_in_any_function_of_a_job_is_the_users(
     assert set(frames) == {__file__}
 
 
+@pytest.mark.slow
 def test_a_traceback_has_the_users_frames_only(place: Place) -> None:
     def mapper(line: str) -> Any:
         yield task.side_file("nowhere"), 1  # here
@@ -137,6 +140,7 @@ def test_a_traceback_has_the_users_frames_only(place: Place) -> None:
     assert re.findall(r'  File "(.*)", line (\d+)', error.details) == [(__file__, str(line_of(mapper)))]
 
 
+@pytest.mark.slow
 def test_the_cause_of_an_exception_is_shown(place: Place) -> None:
     def mapper(line: str) -> Any:
         try:
@@ -151,6 +155,7 @@ def test_the_cause_of_an_exception_is_shown(place: Place) -> None:
     assert error.details.rstrip().endswith("RuntimeError: not a number")
 
 
+@pytest.mark.slow
 def test_a_message_of_many_lines_or_of_great_length_is_one_short_line(place: Place) -> None:
     def mapper(line: str) -> Any:
         raise ValueError("first\nsecond " + "x" * 100_000)
@@ -164,7 +169,6 @@ def test_a_message_of_many_lines_or_of_great_length_is_one_short_line(place: Pla
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("kind", [KeyboardInterrupt, SystemExit, GeneratorExit, StopIteration, BaseException])
 def test_every_kind_of_exception_is_the_users_mistake(place: Place, kind: type[BaseException]) -> None:
     def mapper(line: str) -> Any:
@@ -175,6 +179,7 @@ def test_every_kind_of_exception_is_the_users_mistake(place: Place, kind: type[B
     assert re.search(r"(stop|StopIteration|sys\.exit\('stop'\))", str(error))
 
 
+@pytest.mark.slow
 def test_an_exception_that_cannot_be_printed_is_named_by_its_type(place: Place) -> None:
     class Secret(Exception):
         def __str__(self) -> str:
@@ -186,6 +191,7 @@ def test_an_exception_that_cannot_be_printed_is_named_by_its_type(place: Place) 
     assert str(place.failure(once(mapper), place.lines("a"))).endswith("line 1 (byte 0): Secret")
 
 
+@pytest.mark.slow
 def test_a_recursion_without_end_is_an_exception(place: Place) -> None:
     def mapper(line: str) -> Any:
         def deeper(depth: int) -> int:
@@ -200,7 +206,6 @@ def test_a_recursion_without_end_is_an_exception(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_module_that_is_missing_is_the_users_exception(place: Place) -> None:
     def mapper(line: str) -> Any:
         import module_that_nobody_has  # type: ignore[import-not-found]  # noqa: F401
@@ -210,7 +215,6 @@ def test_a_module_that_is_missing_is_the_users_exception(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("role", ["mapper", "reducer", "combiner", "batch mapper"])
 def test_a_stop_iteration_does_not_end_the_input(place: Place, role: str) -> None:
     """next() raises it in plain functions; the iterators around them must not take it for their end."""
@@ -232,6 +236,7 @@ def test_a_stop_iteration_does_not_end_the_input(place: Place, role: str) -> Non
     assert "StopIteration" in str(error)
 
 
+@pytest.mark.slow
 def test_a_failing_batch_is_named_by_its_first_line(place: Place) -> None:
     @batch
     def mapper(lines: list[str]) -> Any:
@@ -242,6 +247,7 @@ def test_a_failing_batch_is_named_by_its_first_line(place: Place) -> None:
     assert f"at the batch that begins at {path}, line 1 (byte 0): ValueError: bad batch" in str(error)
 
 
+@pytest.mark.slow
 def test_a_failing_mapper_of_a_split_is_named_by_the_record_it_had(place: Place) -> None:
     @batch("split")
     def mapper(lines: Iterator[str]) -> Any:
@@ -284,6 +290,7 @@ def test_what_is_no_pair_is_named(place: Place, given: Any, named: str) -> None:
     assert by_mapper.exit_code == by_reducer.exit_code == by_combiner.exit_code == 2
 
 
+@pytest.mark.slow
 def test_something_that_is_no_pair_is_found_behind_good_ones(place: Place) -> None:
     def mapper(line: str) -> Any:
         yield line, 1
@@ -295,6 +302,7 @@ def test_something_that_is_no_pair_is_found_behind_good_ones(place: Place) -> No
     assert f"at {path}, line 8 (byte 49): user code must yield pairs, (key, value): not enough" in str(error)
 
 
+@pytest.mark.slow
 def test_what_cannot_be_iterated_is_named(place: Place) -> None:
     error = place.failure(Job(lambda line: 7, totals()), place.lines("a"))
     assert isinstance(error, JobDefinitionError)
@@ -303,6 +311,7 @@ def test_what_cannot_be_iterated_is_named(place: Place) -> None:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("key", "named"),
     [
@@ -326,6 +335,7 @@ def test_a_bad_key_is_named_with_the_line_that_yielded_it(place: Place, key: Any
     assert str(error).endswith(f"; yielded at {__file__}, line {line_of(mapper)}")
 
 
+@pytest.mark.slow
 def test_a_bad_key_of_a_reducer_is_refused(place: Place) -> None:
     error = place.failure(Job(ones(), lambda key, values: [([key], 1)]), place.lines("a"))
     assert isinstance(error, BadKey)
@@ -335,7 +345,6 @@ def test_a_bad_key_of_a_reducer_is_refused(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_value_that_cannot_be_sent_is_named_with_its_key(place: Place) -> None:
     def mapper(line: str) -> Any:
         yield line, map(len, line) if line == "line 7" else 1
@@ -350,6 +359,7 @@ def test_a_value_that_cannot_be_sent_is_named_with_its_key(place: Place) -> None
     assert str(error).startswith("step 'main', task reduce-00000: under key 'a': an object cannot be sent")
 
 
+@pytest.mark.slow
 def test_a_value_that_cannot_be_written_leaves_no_output(place: Place) -> None:
     output = place.root / "out"
     job = Job(ones(), lambda key, values: [(key, object())])
@@ -367,6 +377,7 @@ def test_values_without_an_order_cannot_be_sorted(place: Place) -> None:
     assert "give it a function" in str(error)
 
 
+@pytest.mark.slow
 def test_a_failing_order_of_values_is_named_by_its_key(place: Place) -> None:
     job = once(lambda line: [("a", 1), ("a", 2), ("b", 1), ("b", 0)], sort_values=lambda value: 1 / value)
     error = place.failure(job, place.lines("once"))
@@ -375,6 +386,7 @@ def test_a_failing_order_of_values_is_named_by_its_key(place: Place) -> None:
     assert "FailedAtKey" not in error.details
 
 
+@pytest.mark.slow
 def test_a_partitioner_must_give_a_partition(place: Place) -> None:
     error = place.failure(
         Job(ones(), totals(), partitioner=lambda key, count: 9, partitions=2), place.lines("a")
@@ -394,7 +406,6 @@ def test_what_cannot_travel_is_refused_before_any_work(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_undecodable_bytes_are_named_with_their_place_and_a_remedy(place: Place) -> None:
     path = place.write("bad.txt", b"fine\nalso\nx\xff bad\n")
     error = place.failure(Job(ones(), totals()), path)
@@ -417,6 +428,7 @@ def test_inputs_that_are_not_there_are_told_before_any_work(place: Place) -> Non
     assert str(error) == "side file stop: no such file: /nowhere/stop.txt"
 
 
+@pytest.mark.slow
 def test_a_file_that_shrinks_while_the_job_runs_is_told(place: Place) -> None:
     path = place.lines(*("x" * 99 for _ in range(10)))
 
@@ -428,6 +440,7 @@ def test_a_file_that_shrinks_while_the_job_runs_is_told(place: Place) -> None:
     assert "has shrunk" in str(error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 3])
 def test_bad_records_are_left_out_and_counted_exactly(place: Place, workers: int) -> None:
     def mapper(line: str) -> Any:
@@ -447,6 +460,7 @@ def test_bad_records_are_left_out_and_counted_exactly(place: Place, workers: int
     assert outcome.counters == {"bad_records": 14}
 
 
+@pytest.mark.slow
 def test_more_bad_records_than_allowed_end_the_job(place: Place) -> None:
     def mapper(line: str) -> Any:
         yield int(line), 1  # here
@@ -462,6 +476,7 @@ def test_more_bad_records_than_allowed_end_the_job(place: Place) -> None:
     assert f'File "{__file__}", line {line_of(mapper)}, in mapper' in error.details
 
 
+@pytest.mark.slow
 def test_bad_records_are_counted_over_all_tasks_of_a_step(place: Place) -> None:
     path = place.lines("x", "1", "y", "2", "z", "3")
     job = Job(lambda line: [(int(line), 1)], totals(), on_bad_record="skip:2")

@@ -305,7 +305,7 @@ changes = st.one_of(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 @settings(max_examples=300, deadline=None)
 @given(st.lists(changes, max_size=40))
 def test_whatever_is_proposed_winners_change_only_by_loss_and_each_task_counts_once(
@@ -340,6 +340,7 @@ def test_planning_ahead_does_not_touch_the_record() -> None:
 # -- bytes --------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_record_of_thousands_of_winners_fits_its_register() -> None:
     record = led(maps(tasks=16_384))
     every = tuple(

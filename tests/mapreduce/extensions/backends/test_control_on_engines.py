@@ -30,6 +30,7 @@ def test_a_ray_task_takes_the_devices_that_ray_has_assigned(monkeypatch: pytest.
         assert devices == ("6",)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grows_at_s", [3, 10_000])
 def test_a_cluster_that_may_grow_is_asked_for_what_it_lacks(
     grows_at_s: int, monkeypatch: pytest.MonkeyPatch

@@ -38,6 +38,7 @@ def write(job: Job, place: Place, output: str, *lines: str, **options: Any) -> d
     return files_at(output)
 
 
+@pytest.mark.slow
 def test_only_the_winning_execution_becomes_visible_and_the_driver_reads_nothing(
     place: Place, threads: Threads, output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -53,6 +54,7 @@ def test_only_the_winning_execution_becomes_visible_and_the_driver_reads_nothing
     assert write(job, place, output, "a", on=threads) == {"_SUCCESS": b"", "part-00000": b"a\twinner\n"}
 
 
+@pytest.mark.slow
 def test_an_old_output_outlives_a_job_that_fails_after_some_parts(
     place: Place, threads: Threads, output: str
 ) -> None:
@@ -62,6 +64,7 @@ def test_an_old_output_outlives_a_job_that_fails_after_some_parts(
     assert files_at(output) == old
 
 
+@pytest.mark.slow
 def test_the_driver_writes_what_a_worker_cannot(
     place: Place, threads: Threads, output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -102,6 +105,7 @@ def test_files_by_key_and_in_folders_take_no_detour_to_a_url(
     assert place.messages == []
 
 
+@pytest.mark.slow
 def test_workers_upload_if_it_is_unknown_whether_tasks_can(
     place: Place, threads: Threads, output: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -111,6 +115,7 @@ def test_workers_upload_if_it_is_unknown_whether_tasks_can(
     assert (written["part-00000"], place.messages) == (b"a\t1\n", [])
 
 
+@pytest.mark.slow
 def test_a_finished_job_is_published_although_its_cluster_is_gone(
     place: Place, threads: Threads, monkeypatch: pytest.MonkeyPatch
 ) -> None:

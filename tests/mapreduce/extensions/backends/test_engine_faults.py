@@ -112,6 +112,7 @@ def test_a_cluster_without_workers_is_given_up(
     assert (error.exit_code, str(error)) == (3, "the Threads cluster has no workers")
 
 
+@pytest.mark.slow
 def test_inputs_that_workers_do_not_see_are_copied(
     place: Place, threads: Threads, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,6 +123,7 @@ def test_inputs_that_workers_do_not_see_are_copied(
     assert place.run(job, path, on=threads, temp_dir=place.temp.as_uri()).pairs == [("x", path)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("url", ["zip://*.txt::in.zip", "file://{}/a/in.txt"])
 def test_local_files_behind_urls_are_copied_too(
     place: Place, threads: Threads, monkeypatch: pytest.MonkeyPatch, url: str
@@ -133,6 +135,7 @@ def test_local_files_behind_urls_are_copied_too(
     assert place.run(wordcount, url.format(place.root), on=threads).pairs == [("x", 1)]
 
 
+@pytest.mark.slow
 def test_a_cluster_that_stops_answering_fails_the_job(
     place: Place, threads: Threads, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -151,6 +154,7 @@ def test_shuffle_data_goes_through_s3_and_is_removed(place: Place, threads: Thre
     assert list(bucket.objects) == ["bkt"]
 
 
+@pytest.mark.slow
 def test_a_call_that_runs_twice_writes_to_other_places(place: Place, threads: Threads) -> None:
     places = []
 
@@ -166,6 +170,7 @@ def test_a_call_that_runs_twice_writes_to_other_places(place: Place, threads: Th
     assert len(set(places)) == len(places) > outcome.report["attempts"]
 
 
+@pytest.mark.slow
 def test_a_call_that_the_engine_gives_up_costs_one_attempt(place: Place, threads: Threads) -> None:
     threads.execute = lambda call: 1 // 0 if len(threads.labels) == 3 else call()
     outcome = place.run(wordcount, place.write("in", TEXT), split_bytes=300, on=threads)
@@ -180,6 +185,7 @@ def test_short_tasks_share_calls(place: Place, threads: Threads, monkeypatch: py
     assert len(threads.labels) < 15
 
 
+@pytest.mark.slow
 def test_a_damaged_part_is_computed_again(place: Place, threads: Threads) -> None:
     def damage_first_part(call: Any) -> Any:
         answer = call()

@@ -75,6 +75,7 @@ def test_steps_on_columns_give_the_embedded_engines_bytes(on: Any, place: Place,
     assert place.parts(job, *inputs, on=on, temp_dir=temp_dir, **options) == expected
 
 
+@pytest.mark.slow
 def test_modules_side_files_and_records_travel(on: Any, place: Place, temp_dir: str) -> None:
     place.write("job/beside.py", "def where():\n    return __file__\n")
     side = place.write("job/stop words.txt", "the")
@@ -120,6 +121,7 @@ def test_the_trace_names_the_engine_and_the_worker_of_each_attempt(on: Any) -> N
         assert result.trace().summary.engine in ("threads", "dask", "ray", "spark")
 
 
+@pytest.mark.slow
 def test_an_error_shows_the_users_traceback(on: Any, place: Place) -> None:
     def mapper(line: str) -> Any:
         yield line, 1 // 0  # here
@@ -150,7 +152,6 @@ def test_status_and_printed_text_arrive_once_while_the_task_runs(on: Any, place:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_bad_records_are_listed(on: Any, place: Place) -> None:
     job = Job(lambda line: [(int(line), 1)], totals(), on_bad_record="skip:5")
     path, here, there = place.lines("1", "x", "2", "y"), place.root / "here", place.root / "there"
@@ -159,6 +160,7 @@ def test_bad_records_are_listed(on: Any, place: Place) -> None:
     assert there.read_text() == here.read_text() != ""
 
 
+@pytest.mark.slow
 def test_the_time_limit_of_a_step_stops_its_task(on: Any, place: Place) -> None:
     job = Job(lambda line: [(line, 1)]).then(
         Job(lambda key, value: time.sleep(60), task_timeout_s=0.2, max_attempts=1)
@@ -191,6 +193,7 @@ def test_an_interrupt_kills_running_tasks(on: Any, place: Place) -> None:
         os.kill(int(str(raised.value)), 0)
 
 
+@pytest.mark.slow
 def test_a_lock_that_no_search_finds_fails_when_it_is_taken(on: Any, place: Place) -> None:
     def mapper(line: str) -> Any:
         with getattr(task, line)("name"):
@@ -388,7 +391,7 @@ def test_async_calls_are_dealt_to_one_task(on: Any) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(20)))
+@pytest.mark.parametrize("seed", seeds(6))
 def test_a_fault_leaves_the_answer_of_a_function_with_state(seed: int, on: Any, tmp_path: Path) -> None:
     program = Program.drawn(seed, ("exception", "two exceptions", "crash", "sample"))
     assert program.run(tmp_path, on=on) == program.expected(tmp_path), program

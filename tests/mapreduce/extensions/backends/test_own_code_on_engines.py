@@ -51,7 +51,6 @@ def kept_run(on: Any, function: Any, keep_in: Path) -> tuple[list[str], bool]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.usefixtures("other_disks")
 def test_a_package_in_src_is_sent_and_tracebacks_name_the_original(on: Any, shop: Any) -> None:
     with rr.session(on=on):
@@ -61,6 +60,7 @@ def test_a_package_in_src_is_sent_and_tracebacks_name_the_original(on: Any, shop
     assert shop.__file__ in failure.value.details
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("other_disks")
 def test_without_send_imports_workers_use_the_copy_that_they_have(on: Any, shop: Any) -> None:
     messages: list[str] = []
@@ -69,6 +69,7 @@ def test_without_send_imports_workers_use_the_copy_that_they_have(on: Any, shop:
     assert "no effect" not in " ".join(messages)
 
 
+@pytest.mark.slow
 def test_workers_that_see_a_package_import_it_in_place(on: Any, shop: Any) -> None:
     with rr.session(on=on):
         assert rr.items([0]).map(shop.own_file).collect() == [shop.__file__]

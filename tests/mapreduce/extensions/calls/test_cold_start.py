@@ -71,6 +71,7 @@ def printed(folder: Path, program: str) -> list[str]:
     return done.stdout.splitlines()
 
 
+@pytest.mark.slow
 def test_a_cold_pool_starts_early_and_imports_nothing_of_jobs_or_rings(tmp_path: Path) -> None:
     program = """
 with Pool(2) as pool:
@@ -83,6 +84,7 @@ print(*sys.modules)
     assert not {*NOT_FOR_CALLS, "multiprocessing", "mapreduce.tasks.child.main"} & set(of_client.split())
 
 
+@pytest.mark.slow
 def test_a_cold_pool_does_without_pathlib(tmp_path: Path) -> None:
     program = """
 sys.modules.pop("pathlib", None)  # an editable installation may have imported it
@@ -108,7 +110,6 @@ main()
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.skipif(sys.platform != "linux", reason="without inotify, the thread of imap scans in a helper")
 def test_a_later_run_on_a_ring_starts_no_interpreter_and_imports_little(
     tmp_path: Path, shared_ring: LocalSwarm

@@ -191,7 +191,7 @@ def generated_items(chance: random.Random) -> tuple[list[Any], list[Any]]:
     return small + [value(3) for _ in range(8)], [table, pool[3]]
 
 
-@pytest.mark.parametrize("seed", seeds(range(200)))
+@pytest.mark.parametrize("seed", seeds(65))
 @pytest.mark.slow
 def test_generated_calls_get_what_plain_pickle_gives(seed: int, script: Script) -> None:
     chance = random.Random(seed)
@@ -222,6 +222,7 @@ def test_a_common_table_goes_before_what_is_big_in_each_item(script: Script, way
     assert script.distinct_bytes < 1.2 * len(pickle.dumps(items))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_each_table_travels_once_if_the_same_documents_meet_several(script: Script, way: str) -> None:
     documents = [[str(n) for n in range(200 + length)] for length in range(12)]

@@ -59,14 +59,12 @@ def run_script(directory: Path, text: str) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_many_calls_give_their_results_in_order(executor: rr.Executor) -> None:
     assert list(executor.map(pow, range(1000), [2] * 1000)) == [one**2 for one in range(1000)]
     assert list(executor.map(pow, [])) == []
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_arguments_and_closed_values_are_copied_at_submit(executor: rr.Executor) -> None:
     row, found = {"n": 0}, []
     for row["n"] in range(3):
@@ -74,6 +72,7 @@ def test_arguments_and_closed_values_are_copied_at_submit(executor: rr.Executor)
     assert [one.result()["n"] for one in found] == [0, 0, 1, 1, 2, 2]
 
 
+@pytest.mark.slow
 def test_arguments_share_objects_but_calls_do_not(executor: rr.Executor) -> None:
     def grow(data: bytearray, holder: list[bytearray]) -> tuple[bool, int]:
         data.append(0)
@@ -84,7 +83,6 @@ def test_arguments_share_objects_but_calls_do_not(executor: rr.Executor) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_exception_keeps_its_class_and_traceback_and_is_not_retried(
     executor: rr.Executor, tmp_path: Path
 ) -> None:
@@ -106,7 +104,6 @@ def test_an_exception_keeps_its_class_and_traceback_and_is_not_retried(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_exception_keeps_the_fields_outside_its_dict(executor: rr.Executor) -> None:
     class Fatal(SystemExit):
         def __init__(self, why: str) -> None:
@@ -146,12 +143,12 @@ def test_an_exception_keeps_the_fields_outside_its_dict(executor: rr.Executor) -
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_what_cannot_be_pickled_fails_only_its_call(executor: rr.Executor) -> None:
     found = executor.submit(str, threading.Lock()), executor.submit(threading.Lock), executor.submit(abs, -1)
     assert [type(one.exception()) for one in found] == [TypeError, rr.BadValue, type(None)]
 
 
+@pytest.mark.slow
 def test_a_file_for_reading_and_writing_does_not_travel(executor: rr.Executor, tmp_path: Path) -> None:
     with open(tmp_path / "log", "w+") as file:
         assert isinstance(executor.submit(print, "lost", file=file).exception(), TypeError)
@@ -176,7 +173,6 @@ def test_a_view_that_would_arrive_as_something_else_is_refused(executor: rr.Exec
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_call_that_kills_its_process_fails_alone(executor: rr.Executor) -> None:
     def end_at(value: int) -> int:
         return os._exit(3) if value == 20 else value
@@ -188,7 +184,6 @@ def test_a_call_that_kills_its_process_fails_alone(executor: rr.Executor) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_slow_call_among_quick_ones_holds_back_no_other(executor: rr.Executor, tmp_path: Path) -> None:
     wait = waiting_at(tmp_path / "gate")
     list(executor.map(wait, range(50)))  # so that they are batched
@@ -203,7 +198,6 @@ def test_a_slow_call_among_quick_ones_holds_back_no_other(executor: rr.Executor,
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_what_a_call_prints_reaches_standard_output(
     executor: rr.Executor, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -212,6 +206,7 @@ def test_what_a_call_prints_reaches_standard_output(
     assert capsys.readouterr() == ("apple\npear\n", "")
 
 
+@pytest.mark.slow
 def test_what_a_call_prints_need_not_be_text(
     executor: rr.Executor, capsysbinary: pytest.CaptureFixture[bytes]
 ) -> None:
@@ -219,6 +214,7 @@ def test_what_a_call_prints_need_not_be_text(
     assert capsysbinary.readouterr().out == b"caf\xe9 \xff\r\n"
 
 
+@pytest.mark.slow
 def test_asyncio_awaits_a_call(executor: rr.Executor) -> None:
     async def main() -> int:
         return await asyncio.get_running_loop().run_in_executor(executor, partial(int, base=2), "11")
@@ -226,6 +222,7 @@ def test_asyncio_awaits_a_call(executor: rr.Executor) -> None:
     assert asyncio.run(main()) == 3
 
 
+@pytest.mark.slow
 def test_a_waiting_call_is_cancelled_and_a_running_one_ended(tmp_path: Path) -> None:
     with rr.Executor(1, on="local") as executor:
         running = executor.submit(waiting_at(tmp_path / "never"), None)
@@ -239,6 +236,7 @@ def test_a_waiting_call_is_cancelled_and_a_running_one_ended(tmp_path: Path) -> 
         executor.submit(int)
 
 
+@pytest.mark.slow
 def test_a_failed_initializer_breaks_the_executor() -> None:
     with rr.Executor(1, on="local", initializer=int, initargs=("x",)) as executor:
         error = executor.submit(int).exception()
@@ -248,6 +246,7 @@ def test_a_failed_initializer_breaks_the_executor() -> None:
             executor.submit(int)
 
 
+@pytest.mark.slow
 def test_equal_large_arguments_are_stored_once_and_removed_with_their_calls(tmp_path: Path) -> None:
     large = LargeValues(str(tmp_path))
     packer, words = Packer(large, None, ()), list(map(str, range(100_000)))
@@ -262,7 +261,6 @@ def test_equal_large_arguments_are_stored_once_and_removed_with_their_calls(tmp_
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_calls_see_the_globals_of_their_submission_and_of_the_initializer(tmp_path: Path) -> None:
     (tmp_path / "settings.py").write_text("RATE = 0\ndef rate(): return RATE\n")
     script = """

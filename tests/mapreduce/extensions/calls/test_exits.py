@@ -18,7 +18,7 @@ from tests.mapreduce.extensions.calls.exiting import WHOLE, rows_left_by
     "statement",
     [
         "with_pool(multiprocessing.Pool)",
-        pytest.param("with_pool(ringreduce.Pool)", marks=pytest.mark.gate),
+        "with_pool(ringreduce.Pool)",
         "with_pool(ringreduce.Pool, maxtasksperchild=2)",
         "with_pool(ringreduce.Pool, max_runtime_s=600)",
         "with_pool(ringreduce.Pool, on_trace=id)",
@@ -30,6 +30,7 @@ def test_workers_leave_the_files_of_a_standard_pool(statement: str, tmp_path: Pa
     assert rows_left_by(statement, tmp_path) == WHOLE
 
 
+@pytest.mark.slow
 def test_terminate_runs_no_exit_handler_and_cuts_a_slow_exit_short(tmp_path: Path) -> None:
     def linger() -> None:
         atexit.register((tmp_path / "late").touch)
@@ -44,6 +45,7 @@ def test_terminate_runs_no_exit_handler_and_cuts_a_slow_exit_short(tmp_path: Pat
     assert not (tmp_path / "late").exists()
 
 
+@pytest.mark.slow
 def test_an_endless_thread_is_killed_at_the_limit_with_a_warning() -> None:
     told: list[str] = []
     with rr.Executor(1, on="local", exit_timeout_s=0.01, on_message=told.append) as executor:
@@ -51,6 +53,7 @@ def test_an_endless_thread_is_killed_at_the_limit_with_a_warning() -> None:
     assert [text for text in told if text.startswith("warning") and "raise exit_timeout_s" in text]
 
 
+@pytest.mark.slow
 def test_a_crash_during_the_exit_is_a_warning() -> None:
     told: list[str] = []
     with rr.Executor(1, on="local", on_message=told.append) as executor:
@@ -64,6 +67,7 @@ def test_a_wrong_limit_is_refused(limit_s: float) -> None:
         rr.Executor(exit_timeout_s=limit_s)
 
 
+@pytest.mark.slow
 def test_a_call_beyond_max_runtime_is_stopped_and_names_the_option() -> None:
     def hang() -> None:
         threading.Event().wait()

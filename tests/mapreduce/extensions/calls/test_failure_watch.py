@@ -87,6 +87,7 @@ def test_a_call_whose_file_was_not_stored_counts_but_is_left_to_the_session_at_t
     script.failures.end_block(None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("state", "is_dropped", "ended"),
     [
@@ -174,7 +175,7 @@ with ringreduce.Executor(2, on="local") as executor:
 @pytest.mark.parametrize(
     "statement",
     [
-        pytest.param("executor.submit(crash); executor.submit(take); queue.get()", marks=pytest.mark.gate),
+        "executor.submit(crash); executor.submit(take); queue.get()",
         "held = executor.submit(crash, queue); executor.shutdown(wait=False); queue.get()",
         "executor.submit(crash); executor.submit(take).result()",
         "executor.submit(crash); executor.submit(take)",

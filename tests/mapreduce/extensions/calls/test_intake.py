@@ -44,7 +44,6 @@ def test_a_crash_names_its_call_and_spares_the_others(executor: rr.Executor) -> 
     assert [future.result() for future in futures] == [0, 1, 2, 3, 5]
 
 
-@pytest.mark.gate
 def test_what_cannot_travel_is_not_blamed_on_a_job(executor: rr.Executor) -> None:
     class Guarded:
         lock = threading.Lock()
@@ -54,7 +53,6 @@ def test_what_cannot_travel_is_not_blamed_on_a_job(executor: rr.Executor) -> Non
     assert "setup()" not in message
 
 
-@pytest.mark.gate
 def test_an_error_in_the_dispatcher_ends_every_future(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Owner, "submit", lambda *_: 1 / 0)
     with rr.Executor(1, on="local") as executor:

@@ -23,6 +23,7 @@ from mapreduce.errors import JobDefinitionError, TaskFailed
 from mapreduce.extensions.calls.direct.dispatcher import Dispatcher
 from mapreduce.extensions.calls.pool import MAX_GROUP_ITEMS, UNFINISHED_CHUNKS_PER_WORKER
 from mapreduce.extensions.calls.pool_results import AsyncResult, IMapIterator
+from tests.seeds import seeds
 
 LIMIT_S = 60
 
@@ -72,7 +73,7 @@ def random_calls(rng: random.Random) -> list[Any]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_every_item_ends_as_in_the_standard_pool(pool: rr.Pool, standard: Any, seed: int) -> None:
     calls = random_calls(random.Random(seed))
     expected = endings(standard.imap(operator.call, calls))
@@ -81,12 +82,14 @@ def test_every_item_ends_as_in_the_standard_pool(pool: rr.Pool, standard: Any, s
     assert sorted(unordered, key=repr) == sorted(expected, key=repr)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("items", [range(50, -9, -3), [(1, 2), (), (3,)], {"a": 1, "b": 2}, range(0)])
 @pytest.mark.parametrize("chunksize", [None, 1, 2, 99])
 def test_the_slices_of_a_map_keep_each_item_whole(pool: rr.Pool, items: Any, chunksize: int | None) -> None:
     assert pool.map(repr, items, chunksize) == list(map(repr, items))
 
 
+@pytest.mark.slow
 def test_a_group_pickles_its_function_once_and_each_call_gets_a_copy(pool: rr.Pool) -> None:
     class Counted:
         pickles = 0
@@ -112,7 +115,6 @@ def test_an_item_may_bring_a_new_definition(pool: rr.Pool) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_item_does_not_rely_on_the_definitions_of_one_that_was_not_sent(
     pool: rr.Pool, tmp_path: Path
 ) -> None:
@@ -126,12 +128,14 @@ def test_an_item_does_not_rely_on_the_definitions_of_one_that_was_not_sent(
     assert os.listdir(tmp_path) == ["made"]
 
 
+@pytest.mark.slow
 def test_a_map_of_several_groups_keeps_its_order(pool: rr.Pool) -> None:
     items: list[object] = list(range(2 * MAX_GROUP_ITEMS + 3))
     items[700] = bytes(300_000)
     assert pool.map(repr, items, chunksize=1) == list(map(repr, items))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bad", "error"), [(partial(int, "no number"), ValueError), (partial(abs, threading.Lock()), TypeError)]
 )
@@ -145,7 +149,6 @@ def test_a_map_runs_all_other_items_and_raises_its_first_error(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_ctrl_c_drops_the_waiting_items_of_a_map_and_spares_other_calls(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -167,7 +170,6 @@ def test_ctrl_c_drops_the_waiting_items_of_a_map_and_spares_other_calls(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_ctrl_c_ends_the_calls_of_a_map_that_is_still_submitting(tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     os.mkfifo(gate)
@@ -213,6 +215,7 @@ def test_ctrl_c_ends_a_call_of_a_map_whose_future_it_has_kept_from_returning(
             executor.terminate_workers()
 
 
+@pytest.mark.slow
 def test_ctrl_c_spares_a_call_that_the_items_of_a_map_have_submitted(tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     os.mkfifo(gate)
@@ -231,6 +234,7 @@ def test_ctrl_c_spares_a_call_that_the_items_of_a_map_have_submitted(tmp_path: P
         assert own[0].result(LIMIT_S) == "spared"
 
 
+@pytest.mark.slow
 def test_a_terminated_pool_pickles_no_further_item() -> None:
     pickled = []
 
@@ -246,6 +250,7 @@ def test_a_terminated_pool_pickles_no_further_item() -> None:
     assert len(pickled) == len(set(pickled))
 
 
+@pytest.mark.slow
 def test_ctrl_c_leaves_a_finished_map_as_it_is(pool: rr.Pool) -> None:
     inner = []
 
@@ -261,7 +266,6 @@ def test_ctrl_c_leaves_a_finished_map_as_it_is(pool: rr.Pool) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_generator_may_reuse_its_item(pool: rr.Pool) -> None:
     def growing() -> Iterator[list[int]]:
         item = []
@@ -273,7 +277,6 @@ def test_a_generator_may_reuse_its_item(pool: rr.Pool) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_item_that_crashes_ends_alone_and_is_named(pool: rr.Pool) -> None:
     results = pool.imap(lambda number: os._exit(3) if number == 70 else number, range(100))
     assert list(islice(results, 70)) == list(range(70))
@@ -292,7 +295,6 @@ def test_an_unread_crash_within_a_group_is_raised_at_the_end() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_item_that_hangs_holds_up_no_other_and_ends_with_the_pool() -> None:
     with rr.Pool(2, on="local") as pool:
         results = pool.imap_unordered(lambda number: number != 700 or signal.pause(), range(2000))
@@ -301,7 +303,6 @@ def test_an_item_that_hangs_holds_up_no_other_and_ends_with_the_pool() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_only_small_items_are_submitted_further_ahead(pool: rr.Pool, monkeypatch: pytest.MonkeyPatch) -> None:
     limits = set()
     wait_for_room = IMapIterator._wait_for_room
@@ -317,6 +318,7 @@ def test_only_small_items_are_submitted_further_ahead(pool: rr.Pool, monkeypatch
     assert max(limits) > 2 * UNFINISHED_CHUNKS_PER_WORKER
 
 
+@pytest.mark.slow
 def test_a_list_may_grow_while_many_items_wait(pool: rr.Pool, monkeypatch: pytest.MonkeyPatch) -> None:
     items = list(range(400))
     wait_for_arrivals = IMapIterator._wait_for_arrivals
@@ -330,11 +332,13 @@ def test_a_list_may_grow_while_many_items_wait(pool: rr.Pool, monkeypatch: pytes
     assert list(pool.imap(abs, items)) == list(range(401))
 
 
+@pytest.mark.slow
 def test_a_range_may_be_too_long_for_len() -> None:
     with rr.Pool(1, on="local") as pool:
         assert list(islice(pool.imap(abs, range(2**64)), 3)) == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_a_map_does_not_ask_for_its_inputs_length(pool: rr.Pool) -> None:
     class Unsized:
         def __iter__(self) -> Iterator[int]:
@@ -362,6 +366,7 @@ class Refilled:
             yield (buffer,)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("claimed_length", [1, 4, 9])
 def test_a_map_of_single_items_copies_each_before_it_reads_the_next(
     pool: rr.Pool, claimed_length: int

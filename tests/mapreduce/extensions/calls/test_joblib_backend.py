@@ -23,7 +23,6 @@ def _backend() -> Iterator[None]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_calls_and_nested_calls_run_in_workers_with_thread_limits() -> None:
     def outer(count: int, *, sign: int) -> tuple[list[int], bool, str]:
         inner = joblib.Parallel(2)(joblib.delayed(int)(sign * one) for one in range(count))

@@ -15,7 +15,7 @@ Run = Callable[..., list[str]]
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(params=[pytest.param("local", marks=pytest.mark.gate), "ring"])
+@pytest.fixture(params=["local", "ring"])
 def run(request: pytest.FixtureRequest, tmp_path: Path) -> Run:
     """Run a script in which `opened(initializer)` gives an executor with one worker."""
     on = "'local'"

@@ -84,6 +84,7 @@ def gate(tmp_path: Path) -> Path:
     return tmp_path / "gate"
 
 
+@pytest.mark.slow
 def test_a_slow_call_prints_while_it_runs_and_gives_up_the_calls_behind_it(start: Start, gate: Path) -> None:
     machine = start()
     batch = machine.send((os.system, f"echo waiting; cat {gate}"), PID, budget_s=0.0)
@@ -94,6 +95,7 @@ def test_a_slow_call_prints_while_it_runs_and_gives_up_the_calls_behind_it(start
     assert machine.until(Outcomes).outcomes[0].printed == b""
 
 
+@pytest.mark.slow
 def test_a_child_is_replaced_after_its_share_of_calls_even_within_a_batch(start: Start) -> None:
     machine = start(max_calls=3)
     (first,) = machine.run(PID)
@@ -102,7 +104,6 @@ def test_a_child_is_replaced_after_its_share_of_calls_even_within_a_batch(start:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_changed_directory_or_variable_spares_running_calls_and_reaches_the_next(
     start: Start, gate: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,7 +121,6 @@ def test_a_changed_directory_or_variable_spares_running_calls_and_reaches_the_ne
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_module_that_is_edited_and_reloaded_reaches_the_very_next_call(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -141,7 +141,6 @@ def test_a_module_that_is_edited_and_reloaded_reaches_the_very_next_call(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_upgraded_package_replaces_the_children(
     start: Start, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -157,6 +156,7 @@ def test_an_upgraded_package_replaces_the_children(
     assert machine.run(PID) != before
 
 
+@pytest.mark.slow
 def test_neither_a_crash_nor_closing_leaves_anything_behind(start: Start, tmp_path: Path) -> None:
     machine = start(temp_dir=tmp_path)
     machine.send((os._exit, 3))
@@ -176,6 +176,7 @@ def test_a_missing_side_file_aborts_the_batch(start: Start, tmp_path: Path) -> N
     assert isinstance(machine.until(Aborted).error, InputError)
 
 
+@pytest.mark.slow
 def test_multiprocessing_tells_children_apart(start: Start) -> None:
     def identity() -> object:
         process = multiprocessing.current_process()
@@ -187,6 +188,7 @@ def test_multiprocessing_tells_children_apart(start: Start) -> None:
     assert machine.run((identity,)) == [(f"Worker-{number + 1}", number + 1)]
 
 
+@pytest.mark.slow
 def test_multiprocessing_knows_that_a_worker_has_a_parent(start: Start) -> None:
     def has_parent() -> bool:
         parent = multiprocessing.parent_process()

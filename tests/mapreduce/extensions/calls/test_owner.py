@@ -46,7 +46,6 @@ def effects_of(owner: Owner, *events: Any, now: float = 0.0) -> list[Any]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_each_call_ends_once_whatever_is_lost_doubled_or_late() -> None:
     fired: Counter[str] = Counter()
     for seed in range(100):

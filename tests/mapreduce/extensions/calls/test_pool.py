@@ -38,6 +38,7 @@ def test_results_do_not_depend_on_chunks(pool: rr.Pool, chunksize: int) -> None:
     assert pool.map(abs, [], chunksize) == list(pool.imap(abs, [], chunksize)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("chunksize", [1, 2])
 def test_items_share_objects_with_their_function_in_every_chunk(pool: rr.Pool, chunksize: int) -> None:
     shared = [0]
@@ -52,6 +53,7 @@ def test_items_share_objects_with_their_function_in_every_chunk(pool: rr.Pool, c
         assert pool.starmap(inspect, items, chunksize) == list(itertools.starmap(inspect, items))
 
 
+@pytest.mark.slow
 def test_a_map_pickles_its_function_once(pool: rr.Pool) -> None:
     class Counted:
         pickles = 0
@@ -87,6 +89,7 @@ def test_only_imap_restores_the_order(is_ordered: bool, expected: str) -> None:
     assert "".join(results) == expected
 
 
+@pytest.mark.slow
 def test_stop_iteration_in_a_call_does_not_cut_the_results_short(pool: rr.Pool) -> None:
     with pytest.raises(StopIteration):
         pool.map(next, [iter([1]), iter([])], 2)
@@ -94,6 +97,7 @@ def test_stop_iteration_in_a_call_does_not_cut_the_results_short(pool: rr.Pool) 
         list(pool.imap(next, [iter([])]))
 
 
+@pytest.mark.slow
 def test_the_input_of_imap_may_wait_for_its_results_and_may_raise(pool: rr.Pool) -> None:
     texts: queue.Queue[str] = queue.Queue()
     results = pool.imap(abs, map(int, iter(texts.get, None)))
@@ -106,14 +110,12 @@ def test_the_input_of_imap_may_wait_for_its_results_and_may_raise(pool: rr.Pool)
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_imap_has_the_settings_of_its_caller(pool: rr.Pool) -> None:
     with decimal.localcontext(prec=3):
         assert list(pool.imap(lambda count: str(decimal.Decimal(1) / count), [3])) == ["0.333"]
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_callbacks_run_in_one_other_thread_before_the_result_is_ready(pool: rr.Pool) -> None:
     threads = []
 
@@ -126,7 +128,6 @@ def test_callbacks_run_in_one_other_thread_before_the_result_is_ready(pool: rr.P
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_failing_callback_fails_only_its_result(pool: rr.Pool, caplog: pytest.LogCaptureFixture) -> None:
     with pytest.raises(ZeroDivisionError):
         pool.apply_async(int, callback=lambda zero: 1 / zero).get(LIMIT_S)
@@ -134,6 +135,7 @@ def test_a_failing_callback_fails_only_its_result(pool: rr.Pool, caplog: pytest.
     assert pool.apply(int, ["11"], {"base": 2}) == 3
 
 
+@pytest.mark.slow
 def test_a_closed_pool_finishes_an_unread_imap() -> None:
     numbers: queue.Queue[int | None] = queue.Queue()
     pool = rr.Pool(1, on="local")
@@ -147,6 +149,7 @@ def test_a_closed_pool_finishes_an_unread_imap() -> None:
     assert list(results) == list(range(200))
 
 
+@pytest.mark.slow
 def test_a_callback_may_terminate_the_pool_and_then_nothing_waits_for_ever() -> None:
     errors: list[BaseException] = []
     pool = rr.Pool(1, on="local")
@@ -166,6 +169,7 @@ def test_the_end_of_the_program_terminates_a_pool_that_it_has_dropped() -> None:
     subprocess.run([sys.executable, "-c", script], check=True, timeout=LIMIT_S)
 
 
+@pytest.mark.slow
 def test_a_buffered_map_reads_little_ahead_and_keeps_its_executor() -> None:
     numbers = itertools.count()
     executor = rr.Executor(1, multiprocessing.get_context("spawn"), int, ("1",), on="local")
@@ -176,6 +180,7 @@ def test_a_buffered_map_reads_little_ahead_and_keeps_its_executor() -> None:
     assert list(itertools.islice(results, 4)) == [0, 1, 3, 4]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments", [{"mp_context": "swarm"}, {"max_tasks_per_child": 0}, {"max_tasks_per_child": 1.5}]
 )

@@ -70,6 +70,7 @@ def arguments_of(call):
     return [load() for _ in range(count)]
 
 
+@pytest.mark.slow
 def test_an_unchanged_program_is_not_packed_again(store, script, monkeypatch):
     packer = Packer(store, None, ())
     first = program_after_a_pause(packer, script.work)
@@ -189,6 +190,7 @@ def test_the_modules_that_a_stored_global_needs_are_still_found(store, monkeypat
     assert pickle.loads(pickled)(store.side_files(stream.large)) == table
 
 
+@pytest.mark.slow
 def test_an_error_names_the_variable_that_cannot_be_pickled(store, script):
     packer = Packer(store, None, ())
     lock = threading.Lock()
@@ -201,6 +203,7 @@ def test_an_error_names_the_variable_that_cannot_be_pickled(store, script):
         packer.prepare([lambda: lock], {})
 
 
+@pytest.mark.slow
 def test_a_shared_memory_map_is_written_through_any_view_while_it_has_its_name(store, tmp_path, monkeypatch):
     numpy = pytest.importorskip("numpy")
     mapped = numpy.memmap(tmp_path / "out", "i4", mode="w+", offset=12, shape=(2, 3), order="F")

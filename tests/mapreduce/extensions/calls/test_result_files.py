@@ -70,7 +70,6 @@ def test_a_truncated_file_fails_only_the_call_that_it_concerns(tmp_path: Path) -
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_no_file_outlasts_its_batch_even_if_the_worker_dies(tmp_path: Path) -> None:
     class Fatal:
         def __reduce__(self) -> Any:

@@ -68,7 +68,6 @@ assert rr.items([0]).map(look).collect() == [look(0)]
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_write_to_a_plain_view_of_a_memory_map_is_not_lost_silently(tmp_path):
     numpy = pytest.importorskip("numpy")
     mapped = numpy.memmap(tmp_path / "out", mode="w+", shape=4)
@@ -123,7 +122,6 @@ with rr.Executor(1) as pool:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_block_of_shared_memory_outlives_the_workers(run):
     assert not run("""
 from multiprocessing.shared_memory import ShareableList

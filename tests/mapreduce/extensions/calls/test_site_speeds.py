@@ -17,6 +17,7 @@ EQUAL = (1, 1, 1, 1)
 FAST, SLOW = 0, 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("run", "limit"),
     [

@@ -23,6 +23,7 @@ def close_and_join(pool: rr.Pool) -> None:
     pool.join()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "start",
     [
@@ -40,11 +41,13 @@ def test_join_raises_a_refusal_that_nobody_can_read(start: Callable[[rr.Pool], o
     pool.join()
 
 
+@pytest.mark.slow
 def test_the_end_of_a_block_raises_it_and_counts_the_calls() -> None:
     with pytest.raises(Exception, match="3 calls have failed"), rr.Executor(1, on="local") as executor:
         executor.map(id, [LOCK] * 3)
 
 
+@pytest.mark.slow
 def test_shutdown_raises_a_crash_but_not_what_a_call_raises() -> None:
     executor = rr.Executor(1, on="local")
     executor.submit(int, "no number")
@@ -65,6 +68,7 @@ def test_a_submit_that_the_end_of_its_pool_cuts_short_is_no_failure(monkeypatch:
         result.get()
 
 
+@pytest.mark.slow
 def test_a_call_whose_argument_a_worker_cannot_open_counts_as_refused() -> None:
     class Unopenable:
         def __reduce__(self) -> tuple[object, ...]:
@@ -74,12 +78,14 @@ def test_a_call_whose_argument_a_worker_cannot_open_counts_as_refused() -> None:
         executor.submit(id, Unopenable())
 
 
+@pytest.mark.slow
 def test_a_future_may_be_read_after_the_block() -> None:
     with rr.Executor(1, on="local") as executor:
         future = executor.submit(id, LOCK)
     assert "cannot pickle" in str(future.exception())
 
 
+@pytest.mark.slow
 def test_a_loop_that_ends_at_its_first_error_has_seen_enough_but_not_of_later_calls() -> None:
     with pytest.raises(Exception, match="result of this call"), rr.Executor(1, on="local") as executor:  # noqa: PT012
         with suppress(Exception):
@@ -107,7 +113,6 @@ def test_the_blocks_own_exception_is_not_replaced() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_exit_fails_if_a_held_future_was_never_read() -> None:
     script = (
         "import ringreduce, threading\nwith ringreduce.Executor() as e: held = e.submit(id, threading.Lock())"

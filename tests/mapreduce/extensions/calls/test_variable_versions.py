@@ -93,6 +93,7 @@ def test_a_table_is_not_searched_for_the_first_program_or_a_further_function(
     assert not any(one is script.ROWS for one in searched)
 
 
+@pytest.mark.slow
 def test_variables_that_share_an_object_are_taken_together(revision_for: Next, script: Any) -> None:
     first = revision_for("first")
     third = revision_for("third")
@@ -106,6 +107,7 @@ def test_a_further_function_is_taken_with_the_variables_that_hold_it(revision_fo
     assert changed(revision_for("first"), revision_for("second")) == {"second", "ROWS"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "is_outdated"), [("RATE = 2", False), ("PATH = 'b'", True), ("STATE['new'] = 1", True)]
 )

@@ -55,6 +55,7 @@ def exit_code_of_script(text: str) -> Any:
     return next(row[1] for _, row in list(script(0)) if row[0] == "exit")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("command", "reason"),
     [
@@ -104,6 +105,7 @@ def test_a_script_that_has_no_room_for_a_thread_moves(last_words: str) -> None:
         exit_code_of_script(f"raise SystemExit({last_words!r})")
 
 
+@pytest.mark.slow
 def test_a_script_that_lacks_memory_moves_and_at_last_gives_its_exit_code() -> None:
     assert exit_code_of_script("raise ValueError") == 1
     assert exit_code_of_script("import no_such_module") == 1

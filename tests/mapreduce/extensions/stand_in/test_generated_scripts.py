@@ -10,11 +10,9 @@ from tests.seeds import seeds
 from tools.checks.stand_in.judging import judge
 from tools.checks.stand_in.plans import generate
 
-MORE_SEEDS = [pytest.param(seed, marks=pytest.mark.thorough) for seed in range(10, 40)]
-
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [*seeds(range(10), found_bugs=[2460]), *MORE_SEEDS])
+@pytest.mark.parametrize("seed", seeds(3, found_bugs=[2460]))
 def test_a_generated_program_gives_what_python_gives_or_fails(seed, shared_ring):
     ring = ["--peer", shared_ring.peers[0], "--keys", str(shared_ring.keys_directory)]
     verdict = judge(generate(seed), [sys.executable, "-m", "p2p", "python", *ring], {})

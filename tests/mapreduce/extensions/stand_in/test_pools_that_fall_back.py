@@ -50,7 +50,6 @@ def stays(ending: tuple[int, str, str]) -> str:
     return errors
 
 
-@pytest.mark.gate
 def test_finished_calls_stay_and_a_lost_call_edits_its_file_once(run) -> None:
     for name in "abc":
         Path(name).write_text("2")

@@ -60,6 +60,7 @@ exec(sys.argv[-1])
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "words",
     [
@@ -112,7 +113,6 @@ def test_a_wrong_option_ends_the_command_before_the_program_starts(words: list[s
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_standard_pools_run_on_the_ring_and_share_files(on_ring: list[str]) -> None:
     main = script("""
         def copy(name):
@@ -159,7 +159,6 @@ def test_a_later_call_that_misses_an_unshared_file_runs_here(on_ring: list[str])
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_map_calls_the_submit_that_was_set_on_its_executor() -> None:
     main = script("""
         def counting(*call):
@@ -373,6 +372,7 @@ def test_workers_on_a_ring_have_names_that_no_other_has(on_ring: list[str]) -> N
     assert ours(*on_ring, main) == (0, "", "")
 
 
+@pytest.mark.slow
 def test_exclude_holds_wherever_the_program_goes() -> None:
     Path("ringreduce.toml").write_text("exclude = ['/app/key.py']")
     Path("app").mkdir()

@@ -154,7 +154,7 @@ def test_joblib_replaces_its_workers_when_it_is_asked_to() -> None:
     assert ours(main) == (0, "5\n", "")
 
 
-@pytest.mark.parametrize("seed", [pytest.param(None, marks=pytest.mark.gate), "random", "4711"])
+@pytest.mark.parametrize("seed", [None, "random", "4711"])
 def test_workers_have_the_scripts_hashes(seed: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
     if seed is not None:
         monkeypatch.setenv("PYTHONHASHSEED", seed)

@@ -46,6 +46,7 @@ WORDS = ("-mapper", """awk '{ for (i = 1; i <= NF; i++) print $i "\\t1" }'""")
 SUM = ("-reducer", """awk -F\\t '{ n[$1] += $2 } END { for (w in n) print w, n[w] | "LC_ALL=C sort" }'""")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split_bytes", [1, 5, 1 << 20])
 def test_words_are_counted_whatever_the_splits(split_bytes: int) -> None:
     (counted,) = run(*WORDS, *SUM, split_bytes=split_bytes)
@@ -85,6 +86,7 @@ def test_without_a_reducer_lines_stay_as_they_are_and_in_order() -> None:
     assert run("-mapper", "sed s/a/A/", "-reducer", "NONE") == [b"b A c\nA b\nA \xc3\xa9 \xff\nlAst\n"]
 
 
+@pytest.mark.slow
 def test_a_program_need_not_read_its_input_nor_have_any(home: Path) -> None:
     (home / "in").write_bytes(b"some line\n" * 500_000)
     assert run("-mapper", "head -n 1", "-reducer", "cat", split_bytes=32 << 20) == [b"some line\n"]
@@ -101,6 +103,7 @@ def test_what_programs_say_on_standard_error_changes_counters() -> None:
     assert counters == {"my words: seen": 3}
 
 
+@pytest.mark.slow
 def test_a_program_that_fails_fails_the_job_unless_it_may() -> None:
     fails = ("-mapper", "sh -c 'cat; echo no such luck >&2; exit 3'", "-reducer", "NONE")
     with pytest.raises(JobError, match="exited with code 3: no such luck"):
@@ -108,6 +111,7 @@ def test_a_program_that_fails_fails_the_job_unless_it_may() -> None:
     assert run(*fails, "-D", "stream.non.zero.exit.is.failure=false")
 
 
+@pytest.mark.slow
 def test_a_program_that_is_not_there_is_named() -> None:
     with pytest.raises(JobError, match="there is no program 'no-such-program'"):
         run("-mapper", "no-such-program")
@@ -147,6 +151,7 @@ def test_lines_are_partitioned_by_some_fields_and_sorted_by_others(home: Path) -
     assert sorted(parts) == [b"x.10\ta\nx.9\tc\nx.1\tb\n", b"y.2\ta\ny.1\ta\n"]
 
 
+@pytest.mark.slow
 def test_aggregates_are_computed_without_a_program(home: Path) -> None:
     lines = ["LongValueSum:n\t2", "LongValueSum:n\t3", "UniqValueCount:u\ta", "UniqValueCount:u\ta"]
     lines += ["LongValueMax:m\t9", "LongValueMax:m\t10", "ValueHistogram:h\ta", "ValueHistogram:h\ta"]
@@ -169,6 +174,7 @@ def test_each_line_can_have_a_process_of_its_own() -> None:
     assert b"".join(run(*form, "-mapper", "wc -l", "-reducer", "NONE")).split() == [b"1"] * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split_bytes", [1, 3, 7, 100])
 def test_records_between_marks_are_found_once_whatever_the_splits(home: Path, split_bytes: int) -> None:
     (home / "in").write_text("<r><p>one\ntwo</p> x <p>three</p><p>4</p></r>")
@@ -193,6 +199,7 @@ def test_the_mapper_gets_keys_as_the_input_properties_say(home: Path) -> None:
     assert run("-D", "stream.map.input.ignoreKey=false", "-mapper", "cat") == [b"0\ta,b,c\n"]
 
 
+@pytest.mark.slow
 def test_a_bar_is_a_pipe_only_before_a_program(home: Path) -> None:
     (home / "in").write_text("a|b\n" * 500_000)
     assert run("-mapper", "cut -d | -f 2 | tr b B | head -n 1", split_bytes=32 << 20) == [b"B\n"]

@@ -13,6 +13,7 @@ from mapreduce.extensions.streaming.sort_keys import KeyValue, decoded, encoded,
 LINE = st.lists(st.sampled_from([b"\0", b"\1", b"\2", b"\t", b"a", b"b", b"\xff"]), max_size=6).map(b"".join)
 
 
+@pytest.mark.slow
 @given(LINE, LINE)
 def test_encoded_lines_sort_by_key_then_by_value(one: bytes, other: bytes) -> None:
     in_hadoop = sorted([one, other], key=lambda line: line.partition(b"\t")[0])

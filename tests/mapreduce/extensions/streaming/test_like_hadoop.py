@@ -91,6 +91,7 @@ def test_carriage_returns_end_the_lines_of_every_program() -> None:
     assert b"".join(with_newlines([b"a\r", b"\nb\r", b"", b"\r", b"\n", b"\nc\rd"])) == b"a\nb\n\n\nc\nd"
 
 
+@pytest.mark.slow
 def test_a_file_left_for_the_output_fails_the_job_instead_of_vanishing() -> None:
     write({"in": b"a\n"})
     with pytest.raises(JobDefinitionError, match=r"'extra' in mapreduce\.task\.output\.dir"):
@@ -159,6 +160,7 @@ def test_compressed_inputs_are_recognised_and_read_once(name: str) -> None:
     assert run("-input", name, *CAT, split_bytes=60) == [text]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "data"), [("a.snappy", b"\0\0\0\4\0\0\0\6"), ("a", b"\x04\x22\x4d\x18\0")])
 def test_other_codecs_are_refused_but_other_bytes_are_passed_on(name: str, data: bytes) -> None:
     write({name: data, "in": b"x\1\2\n"})
@@ -216,7 +218,6 @@ def test_differences_that_a_job_meets_are_reported() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("data", "reducer", "warns"),
     [(b"a\t1\nb\n", "cut -f2", True), (b"a\t1\nb\t\n", "cut -f2", False), (b"a\n", "uniq -c", False)],

@@ -178,7 +178,6 @@ def test_a_reader_that_leaves_early_ends_the_job_quietly(home: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM], ids=["ctrl-c", "terminated"])
 @pytest.mark.parametrize("output", [(), ("-o", "out")], ids=["stdout", "directory"])
 def test_an_interruption_ends_the_job_and_its_children(

@@ -38,6 +38,7 @@ def rows() -> rr.Dataset[Any]:
     return rr.read("in").flat_map(drawn)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("out_format", ["lines", "text", "jsonl", "msgpack"])
 def test_the_files_of_a_splits_slices_are_its_part(rows, out_format, monkeypatch):
     with on_peers(0):

@@ -71,6 +71,7 @@ MEETINGS: dict[str, Callable[[Any, Any], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("meeting", MEETINGS)
 @pytest.mark.parametrize(
     "kind", [pytest.param(kind, marks=[] if kind == "header" else pytest.mark.slow) for kind in BLANKS]
@@ -91,6 +92,7 @@ def test_numbers_of_csv_stay_numbers_beside_json(amount: str) -> None:
     assert both.aggregate({"most": ("max", "amount")}).collect() == [{"most": 10}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", [0, 2])
 @pytest.mark.parametrize("kind", [pa.float64(), pa.decimal128(30, 2)], ids=str)
 def test_a_declared_type_counts_without_values(kind: Any, rows: int) -> None:
@@ -165,6 +167,7 @@ def amounts(number: int, values: list[Any], kind: str) -> Any:
     return from_table(f"{number}.parquet", table)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("value", "kind"),
     [
@@ -219,6 +222,7 @@ SHUFFLES: dict[str, Callable[[Any, Any], Any]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shuffle", SHUFFLES)
 @pytest.mark.parametrize("value", [LARGE, pytest.param(LARGE - 1, marks=pytest.mark.slow)])
 def test_partitions_agree_whether_blank_floats_give_way(shuffle: str, value: int) -> None:
@@ -264,6 +268,7 @@ def test_a_json_field_may_be_null_throughout_the_sample(monkeypatch: pytest.Monk
     assert reader.convert(last.records)["amount"].drop_null().to_pylist() == [5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("quiet", ["id,amount\n", "id,amount\n2,\n"])
 def test_the_programs_of_all_releases_keep_their_types(quiet: str) -> None:
     busy = from_text("busy.csv", "id,amount\n1,5\n")
@@ -328,6 +333,7 @@ def check_stored_guesses(place: str) -> None:
         assert repr(rows.top(1, "amount").collect()) == "[{'id': 1, 'amount': 5}]"
 
 
+@pytest.mark.slow
 def test_a_stored_guess_is_float_alone_and_gives_way_to_other_files() -> None:
     check_stored_guesses("table")
 
@@ -345,6 +351,7 @@ def test_a_stored_guess_fits_a_condition_on_text() -> None:
     assert rr.read_parquet("table", where=[("note", "==", "a")]).count() == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("statistics", [True, False])
 def test_values_that_another_tool_has_put_under_the_mark_are_read(statistics: bool) -> None:
     from_text("gaps.csv", "id,amount\n1,\n").write_parquet("gaps")

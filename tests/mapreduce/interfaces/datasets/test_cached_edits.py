@@ -61,6 +61,7 @@ def is_none(result):
 # -- accepting an edit ---------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_text_accepts_only_the_named_results_and_only_for_todays_code():
     label(2, "a"), label(4, "a"), label(3, "b")
     text, *_ = offered("a", "!")
@@ -73,6 +74,7 @@ def test_a_text_accepts_only_the_named_results_and_only_for_todays_code():
     assert not label(5, "c", "!", ignore_edits=text).warnings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("keeps_text", [False, True])
 def test_two_mends_in_a_row_lose_nothing(keeps_text):
     label(3)
@@ -83,6 +85,7 @@ def test_two_mends_in_a_row_lose_nothing(keeps_text):
     assert (run.rows, run.calls) == (["a", "a", "a", "a1"], [])
 
 
+@pytest.mark.slow
 def test_an_outdated_text_joins_a_trial_to_the_results_that_it_has_accepted():
     label(3)
     [first] = label(1, mend="1").texts
@@ -90,12 +93,14 @@ def test_an_outdated_text_joins_a_trial_to_the_results_that_it_has_accepted():
     assert label(3, mend="2", ignore_edits=second).rows == ["a1", "a", "a"]
 
 
+@pytest.mark.slow
 def test_no_text_brings_back_what_only_true_has_accepted():
     label(1, "rejected"), label(3, "a", ignore_edits=True)
     [text] = offered("a", "!")
     assert label(3, "a", "!", ignore_edits=text).rows == ["a!", "a", "a"]
 
 
+@pytest.mark.slow
 def test_the_jobs_of_one_take_name_an_edit_once():
     label(9)
     fail(0, 1)
@@ -103,6 +108,7 @@ def test_the_jobs_of_one_take_name_an_edit_once():
     assert (run.rows, len(run.warnings)) == (["b"], 1)
 
 
+@pytest.mark.slow
 def test_the_latest_code_is_offered_beside_a_rejected_prompt_with_more_results():
     label(4, "rejected"), label(3, "a")
     latest, largest = offered("a", "!")
@@ -110,6 +116,7 @@ def test_the_latest_code_is_offered_beside_a_rejected_prompt_with_more_results()
     assert label(3, "a", "!", ignore_edits=largest).rows == ["rejected"] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rejected_rows", [3, 4])
 def test_a_prompt_to_which_the_user_has_returned_is_offered_before_a_later_one(rejected_rows):
     label(3, "a"), label(rejected_rows, "rejected")
@@ -117,11 +124,13 @@ def test_a_prompt_to_which_the_user_has_returned_is_offered_before_a_later_one(r
     assert label(3, "a", "!", ignore_edits=closest).rows == ["a"] * 3
 
 
+@pytest.mark.slow
 def test_versions_that_nothing_tells_apart_are_all_offered():
     label(3, "a"), label(3, "b"), label(3, "c"), label(3, "a trial", act=lambda rows: rows.take(1))
     assert [label(1, "d", ignore_edits=text).rows for text in offered("d")] == [["c"], ["b"], ["a"]]
 
 
+@pytest.mark.slow
 def test_true_prefers_todays_results_and_then_a_later_mend_to_a_larger_version():
     label(1, "today"), label(3, "faulty"), label(2, "mended")
     run = label(3, "today", ignore_edits=True)
@@ -129,12 +138,14 @@ def test_true_prefers_todays_results_and_then_a_later_mend_to_a_larger_version()
     assert "accepts 5 results of 2 earlier versions" in run.events[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rejected_rows", [2, 4])
 def test_true_prefers_the_version_with_which_the_user_has_gone_on(rejected_rows):
     label(2, "a"), label(rejected_rows, "rejected"), label(3, "a")
     assert label(3, "a", "!", ignore_edits=True).rows == ["a"] * 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("methods", [("map", "map_batches"), ("map_batches", "map")])
 @pytest.mark.parametrize("is_same_function", [False, True])
 def test_the_other_methods_results_are_offered_and_then_found(methods, is_same_function):
@@ -152,6 +163,7 @@ def test_the_other_methods_results_are_offered_and_then_found(methods, is_same_f
 # -- redo ----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("clock_ns", [1, 1 << 61])
 def test_a_redone_result_replaces_the_old_one_whatever_the_clocks_say(clock_ns, monkeypatch):
     fail(1, 2)
@@ -168,6 +180,7 @@ def test_a_redone_result_replaces_the_old_one_whatever_the_clocks_say(clock_ns, 
     assert LocalCaches(".ringreduce").settle("c").rows == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "function", "test"),
     [
@@ -190,6 +203,7 @@ def test_equal_rows_of_several_tasks_are_redone_once_although_they_fail_the_test
     assert first.rows == second.rows
 
 
+@pytest.mark.slow
 def test_a_row_that_another_process_has_redone_is_not_redone_again(monkeypatch):
     monkeypatch.setattr(result_store, "LIST_EVERY_S", 0)
     fail(0)
@@ -208,6 +222,7 @@ def test_a_row_that_another_process_has_redone_is_not_redone_again(monkeypatch):
     assert (run.rows, run.calls) == (["theirs"], [])
 
 
+@pytest.mark.slow
 def test_the_jobs_of_one_take_redo_a_row_once():
     fail(0, 1, 2)
     label(6)
@@ -215,6 +230,7 @@ def test_the_jobs_of_one_take_redo_a_row_once():
     assert (run.rows, run.calls) == (["a", "a"], ["0", "1", "2"])
 
 
+@pytest.mark.slow
 def test_a_replaced_result_of_an_accepted_version_never_returns():
     label(2, "other")
     fail(1)
@@ -230,6 +246,7 @@ def test_a_replaced_result_of_an_accepted_version_never_returns():
     assert not label(2, "other").calls
 
 
+@pytest.mark.slow
 def test_redo_keeps_an_accepted_result_that_passes_the_test_behind_one_that_fails_it():
     label(2)
     [text] = offered(mend="1")
@@ -239,6 +256,7 @@ def test_redo_keeps_an_accepted_result_that_passes_the_test_behind_one_that_fail
     assert (undone.rows, undone.calls) == (["a", "a"], [])
 
 
+@pytest.mark.slow
 def test_a_call_that_fails_replaces_nothing():
     def run(**options):
         options |= {"cache": "c", "on_change": {"answer": "keep"}}
@@ -252,12 +270,14 @@ def test_a_call_that_fails_replaces_nothing():
     assert run().rows == ["old"]
 
 
+@pytest.mark.slow
 def test_a_test_that_raises_fails_the_job_and_skips_no_row():
     label(1)
     with pytest.raises(rr.JobDefinitionError, match="redo= that fails for the result 'a'"):
         label(1, redo=lambda result: result["label"], on_bad_record="skip:1")
 
 
+@pytest.mark.slow
 def test_a_keep_hides_neither_redo_nor_its_results():
     def run(**options):
         return Run(lambda: numbers(1).map(lambda _: os.urandom(9), cache="c", **options).keep("k")).rows[0]
@@ -270,6 +290,7 @@ def test_a_keep_hides_neither_redo_nor_its_results():
 # -- warnings ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_changed_side_file_is_an_edit():
     def run(content, count=2, **options):
         Path("weights").write_text(content)
@@ -284,6 +305,7 @@ def test_a_changed_side_file_is_an_edit():
     assert not run("the last", on_change={"model": "keep"}).calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rows", "words"),
     [
@@ -307,6 +329,7 @@ def test_rows_with_other_columns_or_types_are_named_once(rows, words, capsys):
     assert not run(rows)
 
 
+@pytest.mark.slow
 def test_the_warning_of_other_columns_is_ready_for_a_report_before_the_first_call():
     def run(row):
         return Run(lambda: rr.items([row]).map(lambda _: rr.task._urgent_warning, cache="c")).rows
@@ -316,6 +339,7 @@ def test_the_warning_of_other_columns_is_ready_for_a_report_before_the_first_cal
     assert run(2) == [""]
 
 
+@pytest.mark.slow
 def test_a_trial_on_the_ring_does_not_end_the_reminder_to_copy():
     def on_ring(count):
         job = numbers(count).map(partial(classify, prompt="a", mend=""), cache="c").job()
@@ -328,6 +352,7 @@ def test_a_trial_on_the_ring_does_not_end_the_reminder_to_copy():
     assert "warning" not in on_ring(3)
 
 
+@pytest.mark.slow
 def test_a_cache_that_begins_empty_says_where_before_the_first_call():
     first, second = label(2), label(3)
     assert f"begins empty in {os.path.abspath('.ringreduce')};" in first.events[0]

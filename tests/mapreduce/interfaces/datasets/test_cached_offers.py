@@ -35,6 +35,7 @@ def waited_s(run):
     return sum(int(line[3:]) for line in run.events if line.startswith("> z"))
 
 
+@pytest.mark.slow
 def test_the_latest_version_is_offered_first_with_its_age_and_a_result_although_another_is_larger():
     label(4, "rejected"), label(3, "wanted")
     [warning] = label(0, "other").warnings
@@ -42,11 +43,13 @@ def test_the_latest_version_is_offered_first_with_its_age_and_a_result_although_
     assert "you must choose" in warning
 
 
+@pytest.mark.slow
 def test_a_single_offer_asks_for_no_choice():
     label(3)
     assert "choose" not in label(0, "b").warnings[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "look", [lambda rows: rows.take(1), lambda rows: rows.limit(2).count(), rr.Dataset.show]
 )
@@ -57,6 +60,7 @@ def test_a_version_that_was_only_tried_comes_last_until_it_has_had_a_full_run(lo
     assert label(1, "c", ignore_edits=offered("c")[0]).rows == ["tried"]
 
 
+@pytest.mark.slow
 def test_a_look_at_new_rows_does_not_turn_a_full_run_into_a_trial():
     label(3, "old"), label(2, "a")
     Run(
@@ -66,6 +70,7 @@ def test_a_look_at_new_rows_does_not_turn_a_full_run_into_a_trial():
     assert label(1, "c", ignore_edits=offered("c")[0]).rows == ["a"]
 
 
+@pytest.mark.slow
 def test_a_sample_cannot_write_to_the_terminal():
     class Loud:
         def __repr__(self):
@@ -75,6 +80,7 @@ def test_a_sample_cannot_write_to_the_terminal():
     assert "\x1b" not in label(0).warnings[0]
 
 
+@pytest.mark.slow
 def test_a_run_without_a_call_does_not_warn_of_unused_results(capsys):
     label(5, "long"), label(2, "short")
     assert not label(2, "short").warnings
@@ -83,6 +89,7 @@ def test_a_run_without_a_call_does_not_warn_of_unused_results(capsys):
     assert "will not use 5 stored results" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_row_that_never_works_does_not_bring_the_warning_back_in_each_run(capsys):
     def run(prompt, count):
         def ask(row):
@@ -94,6 +101,7 @@ def test_a_row_that_never_works_does_not_bring_the_warning_back_in_each_run(caps
     assert ["will not use" in run("short", 3) for _ in "12"] == [True, False]
 
 
+@pytest.mark.slow
 def test_explain_counts_the_stored_rows_and_warns_without_a_call_or_a_folder():
     explained = partial(label, 9, act=rr.Dataset.explain)
     assert "begins empty" in explained().rows
@@ -105,6 +113,7 @@ def test_explain_counts_the_stored_rows_and_warns_without_a_call_or_a_folder():
     assert same.events == edited.events == []
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_terminal")
 @pytest.mark.parametrize("is_tried", [False, True])
 def test_a_full_run_counts_down_before_it_passes_over_many_results(is_tried):
@@ -117,6 +126,7 @@ def test_a_full_run_counts_down_before_it_passes_over_many_results(is_tried):
     assert [line[:12] for line in before_calls] == ["> warning: c", *["> the calls ", "> z5"] * 3]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_terminal")
 @pytest.mark.parametrize(
     ("stored", "act", "expected_s"),
@@ -133,6 +143,7 @@ def test_looks_and_small_runs_never_wait(stored, act, expected_s):
     assert waited_s(label(MANY, "b", act=act)) == expected_s
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_terminal")
 def test_an_input_that_a_version_has_finished_gets_no_countdown_but_a_larger_one_does():
     label(MANY, "long"), label(3, "short")
@@ -141,6 +152,7 @@ def test_an_input_that_a_version_has_finished_gets_no_countdown_but_a_larger_one
     assert waited_s(label(50, "short")) == 15
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_terminal")
 def test_an_interrupted_countdown_has_made_no_call(monkeypatch):
     label(MANY)
@@ -156,6 +168,7 @@ def test_a_notebook_counts_down_and_a_script_without_a_terminal_does_not(is_note
     assert cached_runs._is_interactive() is is_notebook
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_terminal")
 def test_a_large_limit_counts_down_once_and_does_not_spare_the_full_run_its_countdown():
     label(MANY + 9)
@@ -164,6 +177,7 @@ def test_a_large_limit_counts_down_once_and_does_not_spare_the_full_run_its_coun
     assert waited_s(label(MANY + 9, "b")) == 15
 
 
+@pytest.mark.slow
 def test_the_jobs_of_one_action_warn_once():
     label(3)
     with one_action():
@@ -178,6 +192,7 @@ def test_a_look_does_not_turn_a_version_of_an_earlier_release_into_a_trial():
         assert (note(PREVIEW) in cached.notes) is is_trial
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_terminal")
 def test_a_look_behind_a_shuffle_is_a_full_run_but_one_behind_a_limit_is_not():
     label(MANY)

@@ -50,6 +50,7 @@ def times(row, factor=2):
     return paid(row) * factor
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "function", "expected"),
     [
@@ -73,6 +74,7 @@ def test_equal_rows_of_a_new_cache_are_not_called_reused(told):
     assert told[1:] == ["cache 'c': reused 0 rows, computed 2; their results also served 2 equal rows"]
 
 
+@pytest.mark.slow
 def test_a_batch_holds_each_missing_row_once():
     rr.items([1, 4, 5], per_task=9).map_batches(paid, cache="c").count()
     rows = [0, 1, 2, 0, 4, 5, 4, 5, 6]
@@ -80,6 +82,7 @@ def test_a_batch_holds_each_missing_row_once():
     assert calls() == ["[1, 4, 5]", "[0, 2]", "[6]"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "words"), [(2, "2 results"), (4, "more results")])
 def test_a_batch_without_one_result_for_each_row_fails_and_stores_nothing(count, words):
     with pytest.raises(rr.JobDefinitionError, match=f"got 3 rows, and gave {words}") as caught:
@@ -87,6 +90,7 @@ def test_a_batch_without_one_result_for_each_row_fails_and_stores_nothing(count,
     assert "safe" not in str(caught.value)
 
 
+@pytest.mark.slow
 def test_a_model_is_loaded_only_if_a_row_is_missing():
     class Model:
         def __init__(self):
@@ -120,6 +124,7 @@ def test_functions_that_change_their_rows_give_the_same_fresh_and_stored(method,
     assert len(calls()) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_path", [False, True])
 def test_a_csv_row_keeps_its_key_when_an_option_ends_the_step_before_it(with_path):
     Path("in.csv").write_text("id\n1\n")
@@ -128,6 +133,7 @@ def test_a_csv_row_keeps_its_key_when_an_option_ends_the_step_before_it(with_pat
     assert len(calls()) == 1
 
 
+@pytest.mark.slow
 def test_only_real_calls_count():
     def counting(_row):
         rr.task.counters["calls"] += 1
@@ -136,6 +142,7 @@ def test_only_real_calls_count():
     assert numbers(4).map(counting, cache="c").counters() == {"calls": 1}
 
 
+@pytest.mark.slow
 def test_a_result_has_the_class_of_the_run_that_reads_it_or_is_computed_again(capsys, told):
     def run():
         @dataclass
@@ -166,6 +173,7 @@ def test_the_names_in_stored_results_stay():
 # -- take, keep and plans ------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"max_attempts": 2}, {"on_bad_record": "skip:1"}])
 @pytest.mark.parametrize("is_file", [False, True])
 def test_take_pays_only_for_its_rows_and_stores_them(options, is_file):
@@ -180,28 +188,33 @@ def test_take_pays_only_for_its_rows_and_stores_them(options, is_file):
     assert len(more + calls()) == 37
 
 
+@pytest.mark.slow
 def test_take_pays_only_for_its_rows_of_a_parquet_file():
     numbers(40).map(lambda n: {"n": n}).write_parquet("in")
     rows = rr.read_parquet("in").map(paid, cache="c", on_bad_record="skip:1")
     assert (rows.take(2), len(calls())) == ([{"n": 0}, {"n": 1}], 2)
 
 
+@pytest.mark.slow
 def test_take_pays_for_few_rows_behind_a_filter_that_drops_the_first():
     rows = numbers(300).filter(lambda n: n > 20).map(paid, cache="c", max_attempts=2).map(str)
     assert rows.take(2) == ["21", "22"]
     assert len(calls()) < 20
 
 
+@pytest.mark.slow
 def test_take_shortens_no_batch_of_another_function():
     rows = numbers(8).map(paid, cache="c", max_attempts=2)
     assert rows.map_batches(lambda some: [sum(some)], size=4).take(1) == [6]
 
 
+@pytest.mark.slow
 def test_take_stores_all_rows_of_a_generator_that_it_leaves():
     rows = numbers(1).flat_map(lambda _: (paid(n) for n in range(3)), cache="c")
     assert (rows.take(1), rows.collect(), len(calls())) == ([0], [0, 1, 2], 3)
 
 
+@pytest.mark.slow
 def test_a_keep_is_reused_although_the_cache_has_grown_and_its_rows_count_as_reused(told):
     pq = pytest.importorskip("pyarrow.parquet")  # it could read any folder that the step names
     for more in (5, 6):
@@ -217,6 +230,7 @@ def test_a_keep_is_reused_although_the_cache_has_grown_and_its_rows_count_as_reu
     assert told[1] == "cache 'c': reused 3 rows, computed 0"
 
 
+@pytest.mark.slow
 def test_a_keep_does_not_hide_that_edits_count_again():
     for factor, ignores, last in [(2, False, 2), (3, True, 2), (3, False, 3)]:
         with rr.session(inline=True):
@@ -265,6 +279,7 @@ def test_explain_names_the_cache_and_makes_none():
 # -- edits ---------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_an_edit_is_named_before_the_first_call_and_deletes_nothing(capsys):
     def run(count, factor, **options):
         with rr.session(inline=True, on_message=paid):
@@ -288,11 +303,13 @@ def test_an_edit_is_named_before_the_first_call_and_deletes_nothing(capsys):
     assert later == ["4", "cache 'c': reused 4 rows, computed 1"]
 
 
+@pytest.mark.slow
 def test_a_parameter_that_the_function_reads_is_part_of_it():
     job = numbers(1).map(lambda n: (n, rr.task.params["p"]), cache="c").job()
     assert [dict(job.run(inline=True, params={"p": p})) for p in "ab"] == [{0: "a"}, {0: "b"}]
 
 
+@pytest.mark.slow
 def test_the_sessions_initializer_is_part_of_the_function():
     for model, expected in [("a", ["0"]), ("b", ["0"]), ("a", [])]:
         with rr.session(inline=True, initializer=len, initargs=[model]):
@@ -300,6 +317,7 @@ def test_the_sessions_initializer_is_part_of_the_function():
         assert calls() == expected
 
 
+@pytest.mark.slow
 def test_two_functions_with_one_name_are_refused_before_any_call():
     first = numbers(3).map(partial(times, factor=2), cache="c")
     with pytest.raises(rr.JobDefinitionError, match="give each its own name"):
@@ -315,6 +333,7 @@ class Elsewhere(ThisMachine):
         return LocalCaches("ring")
 
 
+@pytest.mark.slow
 def test_a_cache_that_only_this_machine_has_is_named_before_the_first_call():
     rows = numbers(2).map(paid, cache="c")
     with rr.session(inline=True, keep_in="here"):
@@ -326,6 +345,7 @@ def test_a_cache_that_only_this_machine_has_is_named_before_the_first_call():
         assert ("this machine has 2 results" in first and first.endswith(" here")) is expected
 
 
+@pytest.mark.slow
 def test_actions_take_turns_by_cache_and_input_unless_they_want_few_rows(monkeypatch, told):
     works = []
 
@@ -354,6 +374,7 @@ def test_actions_take_turns_by_cache_and_input_unless_they_want_few_rows(monkeyp
 # -- failures ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 def test_a_failure_says_what_is_safe_and_stores_no_error():
     def inverse(n):
         return 1 / (paid(n) - 2)
@@ -366,6 +387,7 @@ def test_a_failure_says_what_is_safe_and_stores_no_error():
         assert calls() == expected
 
 
+@pytest.mark.slow
 def test_each_attempt_syncs_its_results_when_it_ends(monkeypatch):
     sync = result_store.Store.sync
     monkeypatch.setattr(result_store.Store, "sync", lambda store: paid("synced") and sync(store))
@@ -373,6 +395,7 @@ def test_each_attempt_syncs_its_results_when_it_ends(monkeypatch):
     assert calls()[:6] == ["0", "1", "synced", "2", "3", "synced"]
 
 
+@pytest.mark.slow
 def test_ctrl_c_says_what_is_safe(told):
     def interrupted(n):
         if n == 2:
@@ -383,6 +406,7 @@ def test_ctrl_c_says_what_is_safe(told):
     assert told[1:] == raised.value.__notes__ == ["2 results safe in cache 'c'"]
 
 
+@pytest.mark.slow
 def test_a_row_that_the_function_reports_as_skipped_is_tried_again():
     rows = numbers(2).flat_map(lambda n: [n] if paid(n) else rr.task.report_skipped("busy"), cache="c")
     with rr.session(inline=True, bad_records="bad"):
@@ -391,6 +415,7 @@ def test_a_row_that_the_function_reports_as_skipped_is_tried_again():
     assert "busy" in Path("bad").read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "words"),
     [
@@ -412,6 +437,7 @@ def test_a_later_function_still_knows_its_file():
     ]
 
 
+@pytest.mark.slow
 def test_a_full_disk_stops_the_job_before_a_call(monkeypatch):
     monkeypatch.setattr(result_store, "MIN_FREE_BYTES", 1 << 62)
     with pytest.raises(rr.JobError, match="cannot store more results"):
@@ -419,6 +445,7 @@ def test_a_full_disk_stops_the_job_before_a_call(monkeypatch):
     assert not calls()
 
 
+@pytest.mark.slow
 def test_a_cache_that_fails_after_the_job_does_not_cost_its_rows(monkeypatch, told):
     def settle(*_):
         if calls():
@@ -478,7 +505,6 @@ with rr.session(workers=1, inline=sys.argv[1] == "inline"):
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_runs_of_a_script_share_results_of_its_classes_and_only_the_option_imports_caches():
     for way, summary in [("workers", "0 rows, computed 1"), ("inline", "1 row, computed 0")]:
         Path(f"{way}.py").write_text(SCRIPT)

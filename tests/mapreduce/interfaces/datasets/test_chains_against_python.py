@@ -7,6 +7,8 @@ import pytest
 pytest.importorskip("pyarrow")
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @pytest.mark.usefixtures("inline")
 @pytest.mark.parametrize("seed", range(25))
 def test_a_chain_equals_plain_python(seed: int) -> None:

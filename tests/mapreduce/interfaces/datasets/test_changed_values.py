@@ -73,6 +73,7 @@ def test_an_unknown_extension_type_is_warned_of(told: Told) -> None:
     assert "column 'c' has the type geo.shape" in told()
 
 
+@pytest.mark.slow
 def test_a_period_in_a_table_is_refused_once_it_is_used() -> None:
     pd = pytest.importorskip("pandas")
     frame = pd.DataFrame({"month": pd.period_range("2026-01", periods=2, freq="M"), "n": [1, 2]})
@@ -89,6 +90,7 @@ def test_a_period_in_a_table_is_refused_once_it_is_used() -> None:
     assert rr.items(frame).max("n") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["items", "arrow", "parquet", "function"])
 def test_ordered_categories_are_refused_only_where_they_are_compared(source: str) -> None:
     pd = pytest.importorskip("pandas")
@@ -109,6 +111,7 @@ def test_ordered_categories_are_refused_only_where_they_are_compared(source: str
     assert rows.map(lambda row: {code: ["low", "high"].index(row["level"])}).max(code) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("between", ["shuffle", "function", "limit", "broadcast", "earlier action"])
 def test_ordered_categories_are_refused_however_late_they_are_compared(between: str, told: Told) -> None:
     rows = stored(pa.DictionaryArray.from_arrays([0, 1], ["low", "high"], ordered=True))
@@ -125,6 +128,7 @@ def test_ordered_categories_are_refused_however_late_they_are_compared(between: 
             compare()
 
 
+@pytest.mark.slow
 def test_ordered_categories_are_refused_behind_the_keep_of_an_earlier_run() -> None:
     stored(pa.DictionaryArray.from_arrays([0, 1], ["low", "high"], ordered=True)).keep("levels").count()
     with pytest.raises(rr.JobError, match="column 'c' holds ordered categories"):
@@ -152,6 +156,7 @@ def test_a_time_of_day_keeps_its_zone_or_is_refused() -> None:
     assert rows.to_pandas()["t"][0] == time(1, tzinfo=UTC)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("zone", [None, "UTC"])
 def test_nanoseconds_pass_a_shuffle_and_reach_a_table(zone: str | None) -> None:
     pd = pytest.importorskip("pandas")
@@ -246,6 +251,7 @@ def test_a_field_that_a_broadcast_join_leaves_absent_is_warned_of(told: Told, ho
     assert "the broadcast join on id met left rows with different fields" in told()
 
 
+@pytest.mark.slow
 def test_a_broadcast_join_whose_rows_end_up_alike_is_silent(told: Told) -> None:
     left = rr.items([{"id": 1, "n": 0}, {"a": 5, "n": 0, "id": 1}])
     for rows in (left, left.map(dict)):
@@ -255,6 +261,7 @@ def test_a_broadcast_join_whose_rows_end_up_alike_is_silent(told: Told) -> None:
     assert "warning" not in told()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "engine", ["inline", *(pytest.param(one, marks=pytest.mark.slow) for one in ("embedded", "peers"))]
 )
@@ -282,11 +289,13 @@ def test_every_engine_warns_in_an_action_and_in_a_job(told: Told, engine: str) -
     assert "from a task" in "".join(heard) + told()
 
 
+@pytest.mark.slow
 def test_two_functions_may_get_different_tables(told: Told) -> None:
     one, other = (rr.items([{name: 1}] * 2).map_tables(pa.table) for name in "ab")
     assert (one.union(other).count(), told()) == (4, "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reader", "words"),
     [

@@ -28,6 +28,7 @@ def test_sort() -> None:
     assert rr.read("numbers").flat_map(str.split).sort(float).collect() == ["-3", "0.5", "2", "2", "10"]
 
 
+@pytest.mark.slow
 def test_pagerank() -> None:
     links = rr.items(EDGES, per_task=4).distinct().group_by(lambda source, _: source).keep()
     ranks = links.map(lambda page, _: (page, 1.0))
@@ -44,6 +45,7 @@ def test_pagerank() -> None:
     assert dict(ranks.collect()) == pytest.approx(expected)
 
 
+@pytest.mark.slow
 def test_transitive_closure() -> None:
     paths = rr.items([(n, n + 1) for n in range(4)], per_task=2).keep()
     backwards = paths.map(lambda source, to: (to, source))

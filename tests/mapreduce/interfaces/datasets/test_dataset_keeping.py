@@ -38,7 +38,6 @@ def test_sources_are_read_where_the_session_runs(session: rr.Session) -> None:
     assert session.reports[-1]["map_tasks"] == 1
 
 
-@pytest.mark.gate
 def test_kept_rows_are_computed_once_with_the_variables_of_that_time(session: rr.Session) -> None:
     factor = 2
     kept = rr.items([1, 2]).map(lambda n: (n, {n * factor})).keep()

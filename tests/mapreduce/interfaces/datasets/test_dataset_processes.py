@@ -47,7 +47,6 @@ def test_functions_and_classes_of_main_travel_with_their_current_globals(is_scri
     assert printed == ["[1, 2] [3]", "[10, 20] [30]", "[(True, -4)]"]
 
 
-@pytest.mark.gate
 def test_a_global_of_an_imported_module_travels_when_a_loop_changes_it() -> None:
     Path("loop.py").write_text(
         "import ringreduce as rr\n"
@@ -71,7 +70,6 @@ for settings.FACTOR in (5, 1):
     assert python("-c", program) == ["[(5, False)]", "[(1, False)]"]
 
 
-@pytest.mark.gate
 def test_a_session_keeps_its_workers_until_it_ends() -> None:
     pids = rr.items([0]).map(lambda _: os.getpid())
     with rr.session(workers=1):
@@ -248,7 +246,7 @@ for settings.SHIFT in (5, -1):
     assert python("-c", program) == ["[(10, 5, False)]", "[(-2, -1, False)]"]
 
 
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_what_a_task_leaves_in_a_module_beside_the_script_is_gone_in_the_next_job() -> None:
     Path("once.py").write_text("seen = set()\ndef is_new(n):\n    return n not in seen and not seen.add(n)\n")
     Path("program.py").write_text(

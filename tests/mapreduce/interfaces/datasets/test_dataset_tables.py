@@ -32,6 +32,7 @@ def dataset(kind: str, name: str, rows: list[dict[str, Any]]) -> rr.Dataset[Any]
     return given.map(dict) if kind == "mapped" else given.map_tables(pa.table) if kind == "tables" else given
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("broadcast", [False, True])
 @pytest.mark.parametrize(
     ("left", "right"), [*zip(KINDS, KINDS, strict=True), ("parquet", "items"), ("items", "csv")]
@@ -52,6 +53,7 @@ def test_a_dataset_joins_itself(kind: str) -> None:
     assert sorted(pairs.collect()) == [(1, 1), (2, 2), (2, 3), (3, 2), (3, 3)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_summaries_chain_and_give_dicts(kind: str) -> None:
     best = (
@@ -64,6 +66,7 @@ def test_summaries_chain_and_give_dicts(kind: str) -> None:
     assert json.loads(Path("out/part-00000").read_text()) == {"by": 1, "total": 11, "n": 2}
 
 
+@pytest.mark.slow
 def test_a_query_on_parquet_stays_on_columns_and_reads_each_file_once(inline: rr.Session) -> None:
     orders, people = dataset("parquet", "orders", ORDERS), dataset("parquet", "people", PEOPLE)
     joined = orders.map_tables(pa.table).map_tables(pa.table).join(people, on="by", right_on="person")
@@ -93,6 +96,7 @@ def test_a_union_mixes_rows_and_tables() -> None:
     assert both.aggregate({"n": "count"}).collect() == [{"n": 6}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", "left", "anti"])
 @pytest.mark.parametrize("has_tables", [False, True])
 def test_a_broadcast_join_refuses_a_misspelt_left_key(has_tables: bool, how: str) -> None:

@@ -58,6 +58,7 @@ def test_a_script_that_runs_here_beside_a_ring_says_so_once(tmp_path: Path) -> N
     assert ran(**variables, RINGREDUCE_ON="local") == ("[-1, -2] [-1]\nNoneType\n", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("on", "expected"), [(None, ["idle ring"]), ("local", [])])
 def test_an_executor_says_so_too_unless_it_was_told_to_run_here(
     on: str | None, expected: list[str], monkeypatch: pytest.MonkeyPatch

@@ -36,6 +36,7 @@ def test_partition_values_come_back_as_written(values: list[Any], capfd: Any) ->
     assert "warning" not in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_partition_of_instants_has_its_zone_and_empty_text_is_none() -> None:
     hours = [datetime(2026, 1, 2, 3, tzinfo=UTC), None]
     write_lake(hours)
@@ -45,6 +46,7 @@ def test_a_partition_of_instants_has_its_zone_and_empty_text_is_none() -> None:
     assert [row["shop"] for row in rr.read_parquet("texts").sort("n").collect()] == [None, "a"]
 
 
+@pytest.mark.slow
 def test_jobs_and_joins_get_the_declared_type() -> None:
     write_lake(["01", "1"])
     write_lake(["01"], "open")

@@ -86,6 +86,7 @@ def test_a_declaration_outlasts_a_reducer_but_covers_no_other_function() -> None
     assert not last_step(declared.map(Cached).job()).is_sliceable
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("own", "of_session"), [(None, None), (True, None), (None, True)])
 def test_only_an_undeclared_function_gets_all_rows_for_its_state(
     own: Any, of_session: Any, capfd: pytest.CaptureFixture[str]
@@ -100,6 +101,7 @@ def shown(row: str) -> str:
     return row
 
 
+@pytest.mark.slow
 def test_kept_tasks_are_reused_after_a_declaration(capfd: pytest.CaptureFixture[str]) -> None:
     for divisible in (None, True, False):
         with rr.session(inline=True):

@@ -13,6 +13,8 @@ import pyarrow.parquet as pq
 import pytest
 import ringreduce as rr
 
+from tests.seeds import seeds
+
 # Many of them are equal, though their types differ.
 KEYS = [0, 0.0, False, 1, 1.0, True, None, "1", b"1", "", (1, "a"), (1.0, "a"), frozenset({1}), 2**70]
 
@@ -73,18 +75,19 @@ def check_pairs(chance):
     assert sorted(map(repr, counts.items())) == sorted(map(repr, Counter(key for key, _ in pairs).items()))
 
 
-@pytest.mark.parametrize("seed", range(16))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(15))
 def test_totals_leave_out_none_and_equal_those_of_plain_python(seed, inline):
     check_totals(random.Random(seed))
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(5))
 def test_equal_keys_are_one_key_as_in_a_dict(seed, inline):
     check_pairs(random.Random(seed))
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_ring_gives_the_same(shared_ring):
     with rr.session(on=shared_ring):
         for seed in (0, 5):
@@ -174,6 +177,7 @@ def test_a_function_of_values_with_state_gets_its_file_whole(tmp_path):
     assert "in 1 task (whole files" in pairs.map_values(is_new).explain()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("program", "message"),
     [
@@ -196,6 +200,7 @@ def test_a_mistake_is_named(program, message, inline):
         program(rr.items([{"n": 1, "o": 2}]))
 
 
+@pytest.mark.slow
 def test_group_by_key_stores_no_key_beside_each_value():
     traces = []
     with rr.session(inline=True, on_trace=traces.append):

@@ -96,6 +96,7 @@ BORDERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [pytest.param(0, marks=pytest.mark.slow), 48])
 @pytest.mark.parametrize("border", BORDERS)
 def test_a_csv_row_forgives_a_spelling_behind_a_border(border, slots):
@@ -120,6 +121,7 @@ def test_the_reducer_of_a_job_gets_plain_dicts(inline):
     assert dict(job.run("people.csv", inline=True)) == {None: 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("border", BORDERS)
 def test_the_script_gets_plain_dicts(border, inline):
     assert set(map(type, BORDERS[border]().map(label).collect())) == {dict}
@@ -131,6 +133,7 @@ def parts(write, rows):
     return [Path(path).read_bytes() for path in sorted(glob.glob("out/**/part-*", recursive=True))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "write",
     [
@@ -150,6 +153,7 @@ def test_outputs_are_those_of_plain_dicts(border, write, inline, monkeypatch):
     assert written
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "nested",
     [
@@ -184,6 +188,7 @@ SENTINELS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [0, 48])
 @pytest.mark.parametrize("border", SENTINELS)
 def test_a_global_sentinel_is_itself_behind_a_border(border, slots):

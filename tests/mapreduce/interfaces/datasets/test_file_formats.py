@@ -64,6 +64,7 @@ def test_declared_types_go_before_inferred_ones() -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("early", "late", "remedy"),
     [("1", "1.5", "float"), ("1", "007", "str"), ("1.5", str(2**53 + 1), "str"), ("true", "1", "str")],
@@ -76,6 +77,7 @@ def test_a_later_misfit_is_refused_with_its_line_and_a_remedy(early: str, late: 
             action.collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "encoding", "options", "cause"),
     [
@@ -113,6 +115,7 @@ def test_decimal_commas_leave_text_alone_and_a_point_is_no_decimal_beside_them()
         rr.read_csv(path, delimiter=";", decimal=",").sum("n")
 
 
+@pytest.mark.slow
 def test_a_column_that_some_files_lack_is_null_there() -> None:
     saved("city,n\nOslo,1\n", "days/1.csv")
     saved("tip,N,city\n2,1.5,Lima\n", "days/2.csv")
@@ -140,7 +143,6 @@ def test_a_column_outside_the_sample_must_be_declared(monkeypatch: pytest.Monkey
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_tasks_kept_under_a_declared_type_do_not_hide_a_misfit() -> None:
     inferred = rr.read_csv(saved("n\n1\n"))
     saved("n\n1\n007\n")
@@ -165,6 +167,7 @@ def test_json_is_read_from_lines_and_from_arrays(text: str) -> None:
     assert rows_of(rr.read_json("a.json", types={"n": str})) == [{"n": "1"}, {"n": "2"}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["csv", "json", *(["parquet"] if has_arrow() else [])])
 @pytest.mark.parametrize("least", [0, 1000])
 def test_what_is_written_is_read_back_also_without_rows(kind: str, least: int) -> None:
@@ -180,6 +183,7 @@ def test_an_ending_chooses_the_compression() -> None:
     assert gzip.decompress(Path("out.csv.gz/part-00000.gz").read_bytes()) == b"n\n1\n"
 
 
+@pytest.mark.slow
 def test_formulas_come_back_whether_or_not_they_are_escaped() -> None:
     notes = rr.read_csv(saved("note\n@shop\n"))
     for dataset in (notes, notes.map(dict), notes.aggregate({"n": "count"}, by="note")):
@@ -244,6 +248,7 @@ def test_a_glob_skips_the_metadata_of_an_output_unless_it_names_it() -> None:
     assert rr.read("*/_SUCCESS").count() == 1
 
 
+@pytest.mark.slow
 def test_the_examples_of_the_guide_run() -> None:
     pytest.importorskip("pyarrow")
     pytest.importorskip("pandas")
@@ -274,6 +279,7 @@ def test_peers_sample_their_own_files_and_read_an_empty_output() -> None:
             job.run(on=swarm)
 
 
+@pytest.mark.slow
 def test_an_error_in_a_task_names_the_options_of_the_function_that_was_called() -> None:
     path = saved("a,b\n1,2\n3\n")
     with pytest.raises(rr.RingreduceError, match=r"read_csv\(…, fill_short_rows=True.*session\(on_bad"):

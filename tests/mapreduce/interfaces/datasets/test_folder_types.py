@@ -157,6 +157,7 @@ def test_the_hint_for_mode_names_the_safe_option_first() -> None:
         write(1, mode="append")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMATS)
 def test_the_first_night_with_a_value_sets_the_type(form: str, said: Said) -> None:
     for days in ([], [None], ["03"], ["3", "x"]):
@@ -168,6 +169,7 @@ def test_the_first_night_with_a_value_sets_the_type(form: str, said: Said) -> No
     assert "4" in days_in(form)
 
 
+@pytest.mark.slow
 def test_an_older_table_gets_a_record_once_the_guess_would_be_wrong(said: Said) -> None:
     write(FIRST)
     forget_types()
@@ -196,6 +198,7 @@ def test_a_night_fits_files_that_store_their_folders_column() -> None:
     assert days_in() == [FIRST, SECOND]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("old", "new"), [(1, "x"), ("x", 1.5), (1.5, "x"), (2**60, 1.5), (1.5, 2**60), ([1], ["x"])]
 )

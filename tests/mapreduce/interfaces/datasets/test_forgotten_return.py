@@ -44,6 +44,7 @@ def test_side_effects_need_no_result(sales: Any, capfd: Any) -> None:
     assert "None" not in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_none_in_every_call_fails_and_the_old_output_stays(sales: Any, capfd: Any) -> None:
     sales.write_parquet("out")
     mapped = sales.map_tables(lambda table: table and None)

@@ -22,6 +22,7 @@ def _files(_in_own_directory, monkeypatch):
         Path(f"in/{number}").write_text("line\n" * lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reader", [rr.Text(), rr.WholeFile()])
 @pytest.mark.parametrize("method", ["map", "flat_map", "filter"])
 def test_a_function_with_options_reads_the_files_itself(reader, method):
@@ -32,6 +33,7 @@ def test_a_function_with_options_reads_the_files_itself(reader, method):
     assert rows.take(3) == apply(list).take(3)
 
 
+@pytest.mark.slow
 def test_an_error_names_the_file():
     with pytest.raises(rr.TaskFailed, match="in/0"):
         rr.read("in", rr.WholeFile(), with_path=True).map(int, max_attempts=1).write("out")

@@ -62,6 +62,7 @@ def small_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(fused_joins, "MIN_MEASURED_BYTES", 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("out_format", FORMATS)
 def test_a_shuffle_that_is_written_is_one_step_with_a_part_for_each_partition(out_format: str) -> None:
     pairs = rr.items([(n % 3, date(2026, 1, n + 1)) for n in range(9)])
@@ -81,7 +82,6 @@ def test_sorted_columns_are_written_as_rows_in_one_step() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_sorted_columns_and_python_rows_become_csv_in_one_step() -> None:
     tables()
     left = rr.read_csv("left")
@@ -91,6 +91,7 @@ def test_sorted_columns_and_python_rows_become_csv_in_one_step() -> None:
     assert as_when_stored(lambda: written(rows, "csv-header"), partitions=2) == [["sort"]]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "action",
     [
@@ -146,6 +147,7 @@ def test_the_loop_over_rows_gives_the_keys_of_single_calls(purpose: str) -> None
         assert list(keyed_rows(Call("map", keyed), keyed, iter(rows))) == list(map(keyed, rows))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", "left", "outer", "anti"])
 def test_a_join_with_known_partitions_reads_its_files_itself(how: Any) -> None:
     left, right = tables()
@@ -189,6 +191,7 @@ def test_files_are_stored_rather_than_measured_if_small_or_on_one_machine(
     assert as_when_stored(left.join(right, "id").collect) == [["read", "read-2", "join"]]
 
 
+@pytest.mark.slow
 def test_a_round_that_joins_kept_pairs_does_not_copy_them() -> None:
     def one_round() -> object:
         links = rr.items([(1, "a"), (2, "b")]).keep()
@@ -198,6 +201,7 @@ def test_a_round_that_joins_kept_pairs_does_not_copy_them() -> None:
     assert as_when_stored(one_round) == [["read", "reduce_by_key", "join"]]
 
 
+@pytest.mark.slow
 def test_tables_that_share_a_file_or_a_step_are_told_apart() -> None:
     left, _ = tables("data/a", "data/b")
     kept = left.keep()
@@ -223,6 +227,7 @@ def test_a_file_that_appears_for_both_tables_is_refused(monkeypatch: pytest.Monk
         rows.collect()
 
 
+@pytest.mark.slow
 def test_a_function_that_could_tell_keeps_its_step() -> None:
     left, right = tables()
     for rows in (left.map(lambda row: {**row, "in": rr.task.task_id}), left.map(dict, max_attempts=1)):

@@ -76,11 +76,13 @@ def digits(n: int) -> int:
     return n and 1 + digits(n // 10)
 
 
+@pytest.mark.slow
 def test_short_functions_take_all_pieces_in_order() -> None:
     assert tasks_of(summed(lambda key, ns: (key % 3, ns))) == 1
     assert tasks_of(summed(lambda key, ns: (halved(key), ns))) == 1
 
 
+@pytest.mark.slow
 def test_a_function_with_one_loop_takes_four_pieces_and_only_before_a_combiner() -> None:
     assert tasks_of(summed(lambda _, ns: (0, [-n for n in ns]))) == 4
     ranks = dict.fromkeys(range(96), 0.5)
@@ -88,18 +90,21 @@ def test_a_function_with_one_loop_takes_four_pieces_and_only_before_a_combiner()
     assert tasks_of(lambda kept: kept.map(lambda _, ns: [-n for n in ns]).group_by(bool)) == 16
 
 
+@pytest.mark.slow
 def test_a_function_that_repeats_in_other_ways_keeps_its_tasks() -> None:
     assert tasks_of(summed(lambda _, ns: (0, [m * n for m in ns for n in ns]))) == 16
     assert tasks_of(summed(lambda _, ns: (0, list(map(halved, ns))))) == 16
     assert tasks_of(summed(lambda key, ns: (digits(key), ns))) == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("items", "tasks"), [(2000, 1), (MAX_FLAT_ITEMS + 1, 16)])
 def test_a_table_of_numbers_is_a_constant_if_a_task_can_digest_it(items: int, tasks: int) -> None:
     weights = [0.5] * items
     assert tasks_of(summed(lambda key, _: (0, weights[key]))) == tasks
 
 
+@pytest.mark.slow
 def test_a_task_that_could_not_be_divided_keeps_its_one_piece() -> None:
     seen: list[int] = []
     assert tasks_of(summed(lambda _, ns: (sleep(0), ns))) == 16
@@ -107,6 +112,7 @@ def test_a_task_that_could_not_be_divided_keeps_its_one_piece() -> None:
     assert tasks_of(summed(lambda _, ns: (0, ns)), divisible=False) == 16
 
 
+@pytest.mark.slow
 def test_pieces_stay_apart_where_they_decide_parts_or_a_named_keep() -> None:
     assert tasks_of(lambda kept: kept.map(str)) == 16
     assert tasks_of(lambda kept: kept.sort()) == 16

@@ -69,6 +69,7 @@ SHUFFLES: dict[str, Callable[[Rows], Rows]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shuffle", SHUFFLES)
 @pytest.mark.parametrize(
     ("out_format", "options"), [("lines", {}), ("jsonl", {"on_bad_record": "skip:1"}), ("text", {})]

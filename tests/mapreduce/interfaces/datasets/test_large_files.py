@@ -81,6 +81,7 @@ def map_tasks(session: rr.Session) -> int:
     return int(session.reports[-1]["map_tasks"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [2, 16])
 @pytest.mark.parametrize("name", ["in.csv", "in.csv.gz", "in.jsonl.gz", "in.jsonl.zst", "in.parquet"])
 def test_several_tasks_write_the_parts_of_one(name: str, slots: int) -> None:
@@ -112,6 +113,7 @@ def test_functions_of_rows_get_tasks_for_the_slots(action: Callable[[Any], Any],
     assert map_tasks(session) >= 12
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [range(7), [2]])
 def test_the_tasks_of_a_row_group_need_not_agree_on_its_batches(
     days: Any, monkeypatch: pytest.MonkeyPatch
@@ -207,7 +209,6 @@ def ring(shared_ring: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_tasks_share_a_csv_file_of_the_ring_and_name_its_lines(ring: Any) -> None:
     with on_slots(1):
         expected = written(rr.read("in.csv", rr.Csv()).map(labelled), out_format="lines")
@@ -226,7 +227,7 @@ def test_tasks_share_a_csv_file_of_the_ring_and_name_its_lines(ring: Any) -> Non
 @pytest.mark.parametrize(
     ("place", "name"),
     [
-        pytest.param("ring:", "in.csv.gz", marks=pytest.mark.gate),
+        ("ring:", "in.csv.gz"),
         ("ring:", "in.parquet"),
         ("", "in.csv.gz"),
         ("", "in.parquet"),
@@ -247,9 +248,7 @@ def test_the_holders_slots_share_a_compressed_file_or_a_row_group(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "name", [pytest.param("in.jsonl.gz", marks=pytest.mark.gate), "in.csv", "in.parquet"]
-)
+@pytest.mark.parametrize("name", ["in.jsonl.gz", "in.csv", "in.parquet"])
 def test_the_rows_of_a_small_ring_file_have_tasks_from_the_start(
     name: str, shared_ring: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

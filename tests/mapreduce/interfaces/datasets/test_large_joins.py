@@ -86,19 +86,20 @@ def test_a_broadcast_join_needs_no_shuffle_although_functions_follow_it():
     assert [report["reduce_tasks"] for report in session.reports] == [0, 0]
 
 
-@pytest.mark.parametrize("seed", range(8))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(7))
 def test_a_generated_join_is_right_stores_no_table_and_keeps_a_small_ones_order_and_parts(seed):
     check(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(8, 400)))
+@pytest.mark.parametrize("seed", seeds(100, fixed=8))
 def test_more_generated_joins(seed):
     check(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", [pytest.param(0, marks=pytest.mark.gate), 12])
+@pytest.mark.parametrize("first", [0, 12])
 def test_peers_merge_a_join_that_proves_small_into_the_same_part(first, shared_ring):
     for seed in range(first, first + 12):
         if Query(seed).is_small:
@@ -112,6 +113,7 @@ def joined():
     return rr.read("sales.txt").map(sale).join(rr.read("articles.txt").map(article), "item")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "ending",
     [
@@ -134,6 +136,7 @@ def test_what_follows_an_aggregate_does_not_make_its_join_store_more(ending):
     assert of_join(lambda: ending(totals)) <= 1.1 * of_join(totals.collect)
 
 
+@pytest.mark.slow
 def test_the_pairs_for_reduce_by_key_are_made_in_the_joins_tasks():
     sums = joined().map(lambda row: (row["shop"], row["price"])).reduce_by_key(add)
     stages = traced(sums.collect)[1]
@@ -148,6 +151,7 @@ USERS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("user", USERS)
 @pytest.mark.parametrize("is_aggregated", [False, True])
 def test_an_order_stays_if_state_a_sample_or_a_cache_depends_on_it_and_explain_names_that(
@@ -160,10 +164,12 @@ def test_an_order_stays_if_state_a_sample_or_a_cache_depends_on_it_and_explain_n
     assert f"map is stored first, since {user} depends on the order" in traced(rows().explain)[0]
 
 
+@pytest.mark.slow
 def test_a_cache_directly_behind_a_join_gets_the_same_rows_in_any_order():
     assert next(iter(traced(joined().map(str, cache="c").count)[1])) == "join map"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [lambda rows: rows.take(3), lambda rows: rows.limit(3).collect()])
 def test_a_cache_whose_calls_end_early_gets_the_same_rows_as_without_the_rules(ending):
     Query(0)
@@ -175,6 +181,7 @@ def test_a_cache_whose_calls_end_early_gets_the_same_rows_as_without_the_rules(e
     assert told[-1].endswith("computed 0")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [None, 5])
 def test_a_function_that_cannot_be_divided_gets_no_fewer_tasks_behind_an_aggregate(size, monkeypatch):
     monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
@@ -256,6 +263,7 @@ def weighed(rows, *, is_sliced):
     return repr(answer), len(stages["join reduce"]), [min(one[1], 6_001) for one in weights]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("most", [10, 400])
 @pytest.mark.parametrize("form", ["rows", "pairs", "tables"])
 def test_a_join_has_the_same_parts_if_more_slots_give_a_table_a_step_of_its_own(form, most):
@@ -294,6 +302,7 @@ def test_a_nested_column_has_its_weight(value):
     assert 100 < scale.weight_bytes <= table.nbytes
 
 
+@pytest.mark.slow
 def test_a_trace_does_not_show_the_weight():
     traces = []
     with rr.session(inline=True, on_trace=traces.append):
@@ -310,6 +319,7 @@ def test_explain_blames_the_slow_function_for_a_table_that_is_stored_in_slices()
         assert "map is stored first, since map(<lambda>) may be slow" in rows.explain()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [rr.Dataset.count, lambda rows: rows.select("shop").collect()])
 @pytest.mark.parametrize("form", ["lines", "csv"])
 def test_a_kept_join_has_all_its_columns_whatever_its_first_action_reads(form, first):
@@ -323,6 +333,7 @@ def test_a_kept_join_has_all_its_columns_whatever_its_first_action_reads(form, f
         assert kept.collect() == rows.collect()
 
 
+@pytest.mark.slow
 def test_the_top_of_a_kept_aggregate_is_the_same_each_time(monkeypatch):
     monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
     with rr.session(inline=True):
@@ -330,6 +341,7 @@ def test_the_top_of_a_kept_aggregate_is_the_same_each_time(monkeypatch):
         assert best.collect() == best.collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["lines", "parquet"])
 def test_top_breaks_ties_behind_a_large_aggregate_by_its_key(form, monkeypatch):
     monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 1_500)
@@ -345,6 +357,7 @@ def test_top_breaks_ties_behind_a_large_aggregate_by_its_key(form, monkeypatch):
     assert best == sorted(totals.collect(), key=lambda row: (-row["n"], row["id"]))[:30]
 
 
+@pytest.mark.slow
 def test_top_needs_no_key_of_an_aggregate_that_a_select_has_dropped():
     joined().write_parquet("sales")
     totals = rr.read_parquet("sales").join(rr.read_csv("articles.csv"), "item").aggregate(SUMS, by="id")
@@ -384,6 +397,7 @@ def downloaded(row):
     return {**row, "page": Path("page").read_text()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("function", "is_slow_behind"), [(with_page, True), (downloaded, False)])
 def test_a_join_whose_table_outgrows_a_small_file_gets_partitions_by_its_rows(function, is_slow_behind):
     Query(0)

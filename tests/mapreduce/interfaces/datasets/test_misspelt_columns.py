@@ -23,6 +23,7 @@ def costly(n):
     return {"ms": 1, f"only {n}": 0}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "verb",
     [
@@ -56,6 +57,7 @@ def test_a_typo_behind_the_mapper_of_a_job_is_reported(capfd):
     assert "did you mean 'ms'" in capfd.readouterr().err
 
 
+@pytest.mark.slow
 def test_columns_that_exist_and_tasks_without_rows_give_no_warning(capfd):
     Path("in.jsonl").write_text('{"a": 1}\n{"msec": 2}\n')
     late = rr.items([[], [], [{"a": 1}], [{"msec": 2}]], per_task=2)

@@ -87,7 +87,6 @@ def sent(function: Any, tell: Callable[[str], object] = pytest.fail) -> set[str]
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_literals_and_definitions_need_no_second_import(module: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     settings = module(SETTINGS)
     monkeypatch.setattr(imported_values, "_after_import", pytest.fail)
@@ -113,7 +112,6 @@ def test_a_class_that_its_module_has_under_no_such_name_is_left_alone(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_computed_global_is_sent_once_it_has_changed_also_before_the_first_action(module: Any) -> None:
     settings = module(SETTINGS)
     settings.WEIGHTS[0] = 1
@@ -125,7 +123,6 @@ def test_a_computed_global_is_sent_once_it_has_changed_also_before_the_first_act
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_what_workers_do_not_get_is_named_once(module: Any) -> None:
     settings, told = module(SETTINGS), []
     settings.GUARDED["n"] = 2

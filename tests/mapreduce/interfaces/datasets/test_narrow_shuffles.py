@@ -24,6 +24,7 @@ def rows(request: pytest.FixtureRequest) -> rr.Dataset[Any]:
     return rr.read_csv("day=1") if request.param == "columns" else rr.read_csv("day=1").map(dict)
 
 
+@pytest.mark.slow
 def test_a_shuffle_moves_its_key_and_what_later_verbs_name(rows: rr.Dataset[Any]) -> None:
     assert rules_of(rows.sort("k").select("v").collect) == NARROW
     assert rules_of(rows.filter(bool, max_attempts=1).distinct("k").sort("v").count) == NARROW
@@ -32,6 +33,7 @@ def test_a_shuffle_moves_its_key_and_what_later_verbs_name(rows: rr.Dataset[Any]
     assert "only(k, v)" in ran(counts.explain)[0].replace("'", "")
 
 
+@pytest.mark.slow
 def test_all_columns_stay_if_anything_may_see_them_or_pick_rows_by_order(rows: rr.Dataset[Any]) -> None:
     first = rows.distinct("k")
     for action in (
@@ -54,6 +56,7 @@ def test_all_columns_stay_if_the_session_has_options_for_each_step(
     assert not NARROW & ran(rows.sort("k").select("v").collect, **options)[1]
 
 
+@pytest.mark.slow
 def test_a_missing_column_is_reported_with_all_others(rows: rr.Dataset[Any]) -> None:
     with pytest.raises(rr.JobError, match=r"'nose'.*Long Note"):
         ran(rows.sort("k").select("nose").collect)
@@ -65,6 +68,7 @@ def test_a_column_of_a_folder_or_of_another_spelling_is_found(name: str) -> None
     assert rules_of(rr.read_csv("day=1").sort("k").select(name).collect) == NARROW
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["v", "v_right", "v_right_right", "k"])
 def test_a_join_before_a_join_drops_values_but_no_name(rows: rr.Dataset[Any], name: str) -> None:
     action = rows.join(rows, "k").join(rows, "k", how="outer").select(name).collect

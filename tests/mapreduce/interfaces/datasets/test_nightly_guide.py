@@ -33,6 +33,7 @@ def run_night(text: str, monkeypatch: pytest.MonkeyPatch) -> None:
     exec(script, {})
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("inline")
 def test_a_week_with_late_rows_quiet_nights_a_repeat_and_a_new_column(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -79,6 +80,7 @@ def test_a_day_as_text_is_refused_if_older_files_store_another_type(old: object,
     assert [row["day"] for row in rr.read_parquet("visits").collect()] == [old, new]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("inline")
 def test_a_customer_is_deleted_and_a_day_is_moved() -> None:
     visits = [("2026-03-01", "c1"), ("2026-03-01", "c17"), ("2026-03-02", "c17"), ("2062-03-01", "c2")]

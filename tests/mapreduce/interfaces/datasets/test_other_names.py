@@ -104,6 +104,7 @@ def check(program: str, case: Case, make: Callable[[Sequence[Any]], Any], **more
         assert result == case.expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("name", "case"), USES)
 def test_a_hint_gives_the_result_of_the_other_engine(
     name: str, case: Case, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

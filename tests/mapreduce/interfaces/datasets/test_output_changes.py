@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import ringreduce as rr
 
 from tests.mapreduce.interfaces.datasets.test_row_changes import earlier_release, refused, run
@@ -12,6 +13,7 @@ def write_days(*days):
     rr.items([{"day": day, "n": 1} for day in days]).write_json("t", partition_by="day", overwrite=True)
 
 
+@pytest.mark.slow
 def test_new_columns_of_folders():
     write_days(1)
     with earlier_release():
@@ -20,6 +22,7 @@ def test_new_columns_of_folders():
     assert run(rr.read_json("t", folder_columns=False)) == 0
 
 
+@pytest.mark.slow
 def test_apostrophes_that_are_gone():
     Path("old.csv").write_text("user,n\n'@shop,1\n")
     with earlier_release():
@@ -29,6 +32,7 @@ def test_apostrophes_that_are_gone():
     assert run(rr.read_csv("new", keep_apostrophes=True)) == 0
 
 
+@pytest.mark.slow
 def test_types_that_were_guessed():
     write_days(1)
     with earlier_release():
@@ -38,6 +42,7 @@ def test_types_that_were_guessed():
     assert run(rr.read_json("t", types={"day": int})) == 0
 
 
+@pytest.mark.slow
 def test_a_table_that_always_had_its_types_goes_on():
     write_days("01")
     with earlier_release():

@@ -108,6 +108,7 @@ def test_generated_tables_make_the_round_trip(seed: int, form: str) -> None:
         assert sorted(read, key=itemgetter("n")) == rows, reader
 
 
+@pytest.mark.slow
 def test_odd_values_stay_inside_the_output_and_come_back(out: str) -> None:
     assert all(name.count("/") == 1 for name in write(days(*ODD, NULL), "parquet", out))
     read = rr.read_parquet(out, folder_types={"day": str}).collect()
@@ -146,6 +147,7 @@ def test_a_whole_number_beside_floats_gets_the_folder_of_a_float() -> None:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "value", "columns", "message"),
     [
@@ -182,6 +184,7 @@ def test_all_files_have_the_same_columns() -> None:
     assert tables[0].to_pydict() == {"a": [None, 1.0], "b": [None, None]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FORMATS)
 def test_the_files_do_not_depend_on_the_plan(form: str, monkeypatch: pytest.MonkeyPatch) -> None:
     rows = days(3, 1, 2, 1, 3, 1)
@@ -212,6 +215,7 @@ def test_an_output_is_rewritten_in_place_and_may_become_empty(form: str, out: st
     assert read(out).collect() == []
 
 
+@pytest.mark.slow
 def test_one_day_is_replaced_or_added_and_overwrite_removes_all(out: str) -> None:
     write(days(1, 2), "csv", out)
     for day in (2, 3):

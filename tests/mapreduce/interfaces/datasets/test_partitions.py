@@ -24,6 +24,7 @@ SHUFFLES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("inline")
 @pytest.mark.parametrize("verb", SHUFFLES)
 def test_partitions_give_as_many_parts_with_the_same_rows(verb):

@@ -39,6 +39,7 @@ def test_pairs_are_joined_on_their_key_wherever_they_come_from(broadcast: bool) 
         assert found == [{"key": "x", "value": 1, "value_right": 10}]
 
 
+@pytest.mark.slow
 @both_joins
 def test_a_column_that_only_some_left_rows_have_stays_theirs(broadcast: bool) -> None:
     right = rr.read(parquet("right", id=[1, 2], price=[70, 80]), rr.Parquet())
@@ -67,6 +68,7 @@ def test_columns_stay_columns_beside_a_right_table_of_plain_values() -> None:
     assert (joined.to_pylist(), joined["id"].type) == ([{"id": 5, "name": "a"}], pa.uint64())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", "left", "anti"])
 @pytest.mark.parametrize("least", [0, 9])
 def test_a_small_parquet_file_is_joined_without_a_job_and_as_by_one(
@@ -89,6 +91,7 @@ def test_a_small_parquet_file_is_joined_without_a_job_and_as_by_one(
         assert found[0] == found[1]
 
 
+@pytest.mark.slow
 @both_joins
 def test_a_fault_of_the_right_table_skips_no_left_row(broadcast: bool) -> None:
     Path("right").write_text("id,n\n1,10\nx,20\n")
@@ -107,6 +110,7 @@ def test_the_right_tables_csv_fields_are_numbers_and_have_any_spelling(broadcast
     assert joined.aggregate({"most": ("max", "price")}).collect() == [{"most": 10000}]
 
 
+@pytest.mark.slow
 @both_joins
 def test_an_empty_table_keeps_its_columns(broadcast: bool) -> None:
     none = rr.read(parquet("right", id=[1], n=[7]), rr.Parquet(where=[("n", ">", 9)]))
@@ -116,6 +120,7 @@ def test_an_empty_table_keeps_its_columns(broadcast: bool) -> None:
     assert pq.read_table("out").column_names == ["id", "n"]
 
 
+@pytest.mark.slow
 def test_a_column_of_newer_files_is_found_behind_any_step_and_a_misspelt_one_never() -> None:
     parquet("log/a", k=[1])
     parquet("log/b", k=[1], v=[5])
@@ -159,6 +164,7 @@ def test_a_row_knows_its_file_behind_a_step_or_says_that_it_does_not(capfd: Any)
     assert rr.read(["a", "b"], with_path=True).sort(reverse=True).collect() == [("b", "2"), ("a", "1")]
 
 
+@pytest.mark.slow
 def test_rows_are_skipped_behind_any_step() -> None:
     rows = rr.items([{"n": 0}, {"n": 1}])
     assert rows.map(dict).map(lambda row: 1 / row["n"], on_bad_record="skip:1").collect() == [1]
@@ -169,6 +175,7 @@ def test_rows_are_skipped_behind_any_step() -> None:
             assert before.map(lambda row: 1 / row["n"]).collect() == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["items", "parquet", "function"])
 def test_a_function_behind_a_broadcast_join_finds_the_final_names(source: str) -> None:
     parquet("left/a", id=[1])
@@ -203,6 +210,7 @@ def test_a_url_gets_only_the_final_output_of_a_broadcast_join(
     assert rr.read(url, rr.JsonLines()).collect() == [{"id": 1, "a": None, "a_right": 7}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [0, 9, 10**6])
 def test_limit_keeps_the_types_of_columns(count: int) -> None:
     table = pa.table({"n": pa.array(range(20), pa.int8()), "at": pa.array(range(20), pa.timestamp("ns"))})
@@ -211,6 +219,7 @@ def test_limit_keeps_the_types_of_columns(count: int) -> None:
         assert rows.limit(count).to_arrow() == table[:count]
 
 
+@pytest.mark.slow
 def test_csv_fields_are_numbers_behind_limit() -> None:
     Path("prices").write_text("price\n900\n10000\n")
     for rows in (read := rr.read("prices", rr.Csv()), read.filter(bool)):
@@ -234,6 +243,7 @@ def test_planning_takes_no_time_for_each_path_through_the_steps() -> None:
     assert has_typed_rows(job, job.steps[job.last_step])
 
 
+@pytest.mark.slow
 def test_csv_rows_forgive_a_spelling_wherever_a_step_ends() -> None:
     Path("people").write_text("Home City\nOslo\n")
     rows = rr.read("people", rr.Csv())
@@ -251,6 +261,7 @@ def test_collect_allows_pickles_in_the_earlier_jobs_of_limit_and_sample() -> Non
             assert some.collect(pickled=True) == [SimpleNamespace(n=1)]
 
 
+@pytest.mark.slow
 def test_asking_for_the_path_after_an_early_limit_fails() -> None:
     Path("in").write_text("a\n")
     with pytest.raises(rr.JobError, match="input_path is unknown here"):

@@ -169,6 +169,7 @@ def plan_text(name: str, **options: Any) -> str:
 RECORDS: dict[str, dict[str, Any]] = {"optimized.txt": {}, "unoptimized.txt": {"optimize": False}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", RECORDS)
 @pytest.mark.parametrize("name", ACTIONS)
 def test_an_action_submits_the_recorded_jobs(name: str, file: str) -> None:

@@ -39,6 +39,7 @@ from tests.mapreduce.interfaces.datasets.nights import (
 )
 from tests.mapreduce.interfaces.datasets.test_partition_by import out as out  # noqa: PLC0414 - a fixture
 from tests.mapreduce.records.inputs.test_remote_kinds import bucket as bucket  # noqa: PLC0414 - a fixture
+from tests.seeds import seeds
 
 pytestmark = pytest.mark.usefixtures("inline")
 
@@ -96,6 +97,7 @@ def test_only_the_folders_with_rows_are_replaced(out: str, how: str) -> None:
     assert set(os.listdir()) <= {"out"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["parquet", "csv", "json"])
 def test_a_small_day_is_one_file_and_all_others_are_empty(out: str, form: str) -> None:
     for day in ("a", "../%41 é"):
@@ -143,6 +145,7 @@ def test_options_that_do_not_fit_are_refused(options: Any) -> None:
         rows_of(OLD).write_json("out", replace_partitions=True, **options)
 
 
+@pytest.mark.slow
 def test_a_job_for_another_day_neither_stops_nor_lets_the_repeat_run(interrupted: str) -> None:
     add_late(interrupted, OTHER)
     assert days_in(interrupted) == MERGED | OTHER
@@ -151,12 +154,14 @@ def test_a_job_for_another_day_neither_stops_nor_lets_the_repeat_run(interrupted
     assert not repeat(partial(add_late, interrupted, LATE))
 
 
+@pytest.mark.slow
 def test_completing_a_run_undoes_no_later_write(interrupted: str) -> None:
     rr.items([{"n": 7}]).write_parquet(f"{interrupted}/day=2", overwrite=True)
     assert repeat(partial(add_late, interrupted, LATE))
     assert days_in(interrupted) == MERGED | {2: [{"n": 7}]}
 
 
+@pytest.mark.slow
 def test_a_run_ends_with_its_table(interrupted: str) -> None:
     fsspec.url_to_fs(interrupted)[0].rm(interrupted, recursive=True)
     replace(rows_of(OLD), interrupted)
@@ -164,11 +169,13 @@ def test_a_run_ends_with_its_table(interrupted: str) -> None:
     assert set(os.listdir()) <= {"out"}
 
 
+@pytest.mark.slow
 def test_a_backfill_of_its_folders_ends_the_proof_of_a_run(interrupted: str) -> None:
     replace(rows_of(LATE), interrupted)
     assert not repeat(partial(add_late, interrupted, LATE))
 
 
+@pytest.mark.slow
 def test_a_rewrite_first_completes_an_interrupted_run(interrupted: str) -> None:
     overwrite(rr.read_parquet(interrupted), interrupted)
     assert days_in(interrupted) == MERGED
@@ -209,6 +216,7 @@ def test_what_a_job_has_staged_long_ago_is_removed(out: str) -> None:
     assert [name for name in files_at(out) if "probe" in name] == [f"_temporary.{'f' * 24}/probe"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("folder", ["", "/day=2"])
 @pytest.mark.parametrize("out", ["url"], indirect=True)
 def test_finish_output_completes_all_folders_of_a_run(interrupted: str, folder: str) -> None:
@@ -241,6 +249,7 @@ def test_a_plain_output_does_not_overwrite_other_outputs(out: str) -> None:
         rr.items([2]).write(out, overwrite=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("night", [OTHER, {1: [{"n": 7}]}])
 def test_overwrite_leaves_a_table_that_has_changed_meanwhile(out: str, night: Any) -> None:
     begin_table(out, OLD, "new")
@@ -252,6 +261,7 @@ def test_overwrite_leaves_a_table_that_has_changed_meanwhile(out: str, night: An
     assert days_in(out) == OLD | night
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("day", [2, 3])
 @pytest.mark.parametrize("before", ["finish", "_store"])
 def test_a_job_that_reads_its_table_leaves_a_folder_that_has_changed(
@@ -268,6 +278,7 @@ def test_a_job_that_reads_its_table_leaves_a_folder_that_has_changed(
     assert days_in(out) == MERGED | {day: [*MERGED[day], {"n": 7}]}
 
 
+@pytest.mark.slow
 def test_a_job_that_reads_its_table_lets_other_folders_change(
     out: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -277,6 +288,7 @@ def test_a_job_that_reads_its_table_lets_other_folders_change(
     assert days_in(out) == MERGED | OTHER
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("out", ["url"], indirect=True)
 @pytest.mark.parametrize("job", [add_late, lambda table, days: replace(rows_of(days), table)])
 def test_a_job_yields_to_a_run_that_was_stored_just_before_its_own(
@@ -317,7 +329,7 @@ def test_no_step_of_overwrite_loses_a_night_that_has_succeeded(out: str) -> None
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("trouble", [pytest.param("kill", marks=pytest.mark.gate), "Ctrl-C", "no exchange"])
+@pytest.mark.parametrize("trouble", ["kill", "Ctrl-C", "no exchange"])
 def test_a_repeat_completes_a_run_that_was_interrupted_at_any_step(
     out: str, trouble: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -343,9 +355,7 @@ def test_a_repeat_completes_a_run_that_was_interrupted_at_any_step(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", [0, 1, 2, *(pytest.param(n, marks=pytest.mark.thorough) for n in range(3, 9))]
-)
+@pytest.mark.parametrize("seed", seeds(2))
 @pytest.mark.parametrize("table", ["visits", "s3://bkt/visits"])
 @pytest.mark.usefixtures("bucket")
 def test_generated_nights_agree_with_a_dict_of_days(table: str, seed: int) -> None:
@@ -355,6 +365,7 @@ def test_generated_nights_agree_with_a_dict_of_days(table: str, seed: int) -> No
     assert nights.seen["second writer"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_copied", [False, True])
 def test_a_repeat_names_the_folder_that_it_cannot_complete(
     is_copied: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Any

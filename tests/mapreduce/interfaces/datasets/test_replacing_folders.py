@@ -32,6 +32,7 @@ def test_a_job_in_place_drops_no_column_that_only_folders_have(out: str, form: s
     assert read(out).collect() == rows
 
 
+@pytest.mark.slow
 def test_folders_that_stay_and_columns_left_out_on_purpose_stop_no_job(out: str) -> None:
     write(days(1, 2), "csv", out)
     rr.read_csv(f"{out}/day=1").write_csv(f"{out}/day=1", overwrite=True)
@@ -40,6 +41,7 @@ def test_folders_that_stay_and_columns_left_out_on_purpose_stop_no_job(out: str)
     assert rr.read_csv(out).collect() == [{"n": 0}, {"n": 0}, {"n": 1}]
 
 
+@pytest.mark.slow
 def test_a_keep_is_not_applied_again_to_the_day_that_it_has_replaced() -> None:
     write(days(1), "parquet")
     raised = rr.read_parquet("out").map(lambda row: {"n": row["n"] + 1}).keep("raised")
@@ -113,6 +115,7 @@ def test_no_reader_drops_a_folder_column_in_place(out: str, form: str) -> None:
         assert files_at(out) == before
 
 
+@pytest.mark.slow
 def test_a_job_that_gets_the_folder_column_runs_in_place() -> None:
     to: Any = {"output": "out", "overwrite": True, "inline": True}
     for rewrite in (
@@ -136,6 +139,7 @@ def test_files_that_hold_their_folders_column_are_rewritten_in_place(out: str, t
     assert rr.read(out).collect() == text.splitlines()
 
 
+@pytest.mark.slow
 def test_named_files_that_look_partitioned_are_rewritten_in_place() -> None:
     named = rr.items([("day=1/part-00000", '{"n": 1}')])
     for rewrite in (

@@ -61,6 +61,7 @@ KINDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_each_row_is_as_it_was_given(kind):
     make, holder = KINDS[kind]

@@ -55,6 +55,7 @@ def refused(rows, **options):
     return str(failure.value)
 
 
+@pytest.mark.slow
 def test_a_changed_row_fails_before_any_call_and_names_both_ways_on():
     with earlier_release():
         run(table())
@@ -63,6 +64,7 @@ def test_a_changed_row_fails_before_any_call_and_names_both_ways_on():
     refused(table(change=PRICES))  # that run has not paid for these
 
 
+@pytest.mark.slow
 def test_who_has_agreed_to_pay_is_not_asked_again():
     with earlier_release():
         run(table())
@@ -70,11 +72,13 @@ def test_who_has_agreed_to_pay_is_not_asked_again():
     assert run(table("a,1\nc,3\n", PRICES)) == 1
 
 
+@pytest.mark.slow
 def test_a_cache_of_this_release_computes_new_rows():
     assert run(table(change=PRICES)) == 2
     assert run(table("c,3\n", PRICES)) == 1
 
 
+@pytest.mark.slow
 def test_a_change_that_does_not_reach_the_function_stops_nothing():
     with earlier_release():
         run(table().select("name"))
@@ -82,6 +86,7 @@ def test_a_change_that_does_not_reach_the_function_stops_nothing():
     assert run(table("a,1\nc,3\n", PRICES).select("name")) == 1
 
 
+@pytest.mark.slow
 def test_dropped_rows_matter_only_where_rows_are_combined():
     with earlier_release():
         run(table())
@@ -89,6 +94,7 @@ def test_dropped_rows_matter_only_where_rows_are_combined():
     refused(table("d,4\n", DROPS).distinct("name"))
 
 
+@pytest.mark.slow
 def test_rows_that_come_by_way_of_the_script_or_its_files_count_too():
     with earlier_release():
         run(rr.items(table().collect()))
@@ -98,6 +104,7 @@ def test_rows_that_come_by_way_of_the_script_or_its_files_count_too():
     assert run(rr.items(table("c,3\n").collect())) == 1
 
 
+@pytest.mark.slow
 def test_an_earlier_action_does_not_matter_for_a_file_that_is_older():
     Path("other").write_text("a\n")
     with earlier_release():
@@ -108,6 +115,7 @@ def test_an_earlier_action_does_not_matter_for_a_file_that_is_older():
     assert run(rr.read("other")) == 1
 
 
+@pytest.mark.slow
 def test_results_that_an_edit_accepts_count_too():
     with earlier_release():
         run(table())
@@ -116,12 +124,14 @@ def test_results_that_an_edit_accepts_count_too():
     refused(table(change=PRICES), **edited)
 
 
+@pytest.mark.slow
 def test_redo_still_replaces_a_stored_result():
     with earlier_release():
         run(table().map(lambda row: row["name"]))
     assert run(table(change=PRICES).map(lambda row: row["name"]), redo=lambda name: name == "a") == 1
 
 
+@pytest.mark.slow
 def test_a_time_that_has_lost_its_nanoseconds_in_the_cache_is_not_paid_again():
     pandas = pytest.importorskip("pandas")
     exact = pandas.Timestamp("2026-01-02 03:04:05.000000007")
@@ -135,6 +145,7 @@ def test_a_time_that_has_lost_its_nanoseconds_in_the_cache_is_not_paid_again():
     assert run(rows(exact + pandas.Timedelta(days=1))) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("before", "cause"),
     [

@@ -95,6 +95,7 @@ def test_slicing_a_step_keeps_the_steps_before_it() -> None:
     assert sum(step.is_sliceable for step in steps) >= 2
 
 
+@pytest.mark.slow
 def test_state_behind_a_shuffle_gets_all_rows() -> None:
     seen: list[int] = []
 

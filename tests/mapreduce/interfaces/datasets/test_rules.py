@@ -25,6 +25,7 @@ from mapreduce import plan
 from mapreduce.interfaces.datasets import planning
 from mapreduce.interfaces.datasets.planning import RULES
 from mapreduce.interfaces.datasets.running import reruns
+from tests.seeds import seeds
 
 TOTAL: Any = {"total": ("sum", "v")}
 OPTIMIZING = {rule.name for rule in RULES if rule.optimizes}
@@ -75,7 +76,8 @@ def large(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 300)
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(5))
 def test_a_generated_program_is_right_with_and_without_each_rule(inline: rr.Session, seed: int) -> None:
     pytest.importorskip("pyarrow")
     from tools.checks.datasets.rules import check
@@ -107,6 +109,7 @@ def test_small_files_are_stored_since_they_may_stand_for_many_rows() -> None:
     assert explained(joined().aggregate(TOTAL)) == {"unused-columns"}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("large")
 @pytest.mark.parametrize(
     "action",
@@ -144,6 +147,7 @@ def test_a_join_keeps_the_keys_of_a_later_join(is_left: bool) -> None:
     assert ran(rows.aggregate({"sum": ("sum", "price")}).collect) == ([{"sum": 40}], {"unused-columns"})
 
 
+@pytest.mark.slow
 def test_a_missing_column_is_reported_with_the_unused_ones() -> None:
     for rows in (joined(), joined().map(dict)):
         with pytest.raises(rr.JobError, match=r"'nose'.*note"):
@@ -158,6 +162,7 @@ def test_a_column_that_is_spelt_otherwise_counts_as_used() -> None:
     assert ran(rows.collect) == ([{"sum": 5}], {"unused-columns"})
 
 
+@pytest.mark.slow
 def test_a_function_in_the_reduce_task_may_change_its_row_and_yield_it_twice() -> None:
     def tagged(row: Any) -> Any:
         for tag in "ab":
@@ -169,6 +174,7 @@ def test_a_function_in_the_reduce_task_may_change_its_row_and_yield_it_twice() -
     assert rules_of(rows.collect) == rules_of(rows.aggregate(TOTAL, "k").collect) == {"fused-functions"}
 
 
+@pytest.mark.slow
 def test_a_failure_in_the_reduce_task_names_its_row() -> None:
     rows = joined().map(lambda row: 1 / (row["v"] - 0.7))
     assert explained(rows) == {"fused-functions"}
@@ -192,6 +198,7 @@ def test_csv_fields_are_numbers_in_an_aggregate_that_is_combined_early() -> None
     assert ran(rows.aggregate({"most": ("max", "v")}).collect) == ([{"most": 10}], {"fused-functions"})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("wanted", [bool, lambda _: False])
 def test_a_small_output_has_the_same_parts(wanted: Any) -> None:
     def parts(rows: rr.Dataset[Any]) -> object:
@@ -284,6 +291,7 @@ def test_parts_stay_cut_before_a_sort_and_for_a_slow_function_in_a_later_step() 
     assert not explained(joined().map(str).map(sleep, max_attempts=1).reduce_by_key(add))
 
 
+@pytest.mark.slow
 def test_a_join_reads_kept_pairs_itself_unless_a_function_could_make_them_few() -> None:
     def one_round(prepare: Any) -> object:
         links = rr.items([(2, "b"), (1, "a")]).keep()

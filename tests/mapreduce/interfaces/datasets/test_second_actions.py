@@ -68,6 +68,7 @@ def test_the_same_function_may_be_given_to_the_same_rows_again(function, options
     assert WARNING in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_loop_over_flowing_rows_counts_once_it_has_ended(capsys):
     with rr.session(workers=1):
         rows = rr.items(range(6)).map(abs, threads=True)
@@ -79,6 +80,7 @@ def test_a_loop_over_flowing_rows_counts_once_it_has_ended(capsys):
     assert WARNING in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "first",
     [lambda rows: rows.take(2), lambda rows: rows.show(2), lambda rows: rows.limit(2).count(), failed],
@@ -90,6 +92,7 @@ def test_no_warning_follows_some_rows_or_a_failure(first, capsys):
     assert WARNING not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rows", [lambda: fetched().keep(), lambda: fetched(cache="c"), lambda: rr.items([1]).map(fetch)]
 )
@@ -100,6 +103,7 @@ def test_kept_cached_and_plain_functions_get_no_warning(rows, capsys):
     assert WARNING not in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_another_function_or_other_rows_get_no_warning(capsys):
     numbers = rr.items(range(6))
     numbers.map(fetch, threads=True).count()

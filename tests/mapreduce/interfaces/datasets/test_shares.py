@@ -99,6 +99,8 @@ def shared_step(job: rr.Job) -> tuple[Any, Any]:
     return found
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @pytest.mark.parametrize(("source", "call"), list(product(SOURCES, CALLS)))
 def test_parts_and_counters_are_those_of_the_program_without_the_option(source, call, jobs):
     outcomes = []
@@ -114,6 +116,8 @@ def running_task(_: object) -> str:
     return str(vars(rr.task)["task_id"])  # a function that names the attribute is not dealt
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @pytest.mark.parametrize("source", SOURCES)
 @pytest.mark.parametrize(("slots", "tasks"), [(1, 1), (2, 2), (48, 4)])
 def test_each_share_gets_one_task_with_as_many_rows(source, slots, tasks, jobs):
@@ -124,6 +128,7 @@ def test_each_share_gets_one_task_with_as_many_rows(source, slots, tasks, jobs):
     assert (limit_of_maps(step), call.in_flight) == (tasks, 1000 // tasks)
 
 
+@pytest.mark.slow
 def test_many_rows_are_dealt_evenly_too():
     with on_slots(4):
         ran_in = rr.items(range(5001)).map(running_task, threads=True).collect()
@@ -136,6 +141,7 @@ def test_no_step_of_the_function_starts_more_workers_than_it_has_shares(jobs):
     assert [limit_of_maps(step) for step in jobs[-1].steps.values()] == [4, 4, 4]
 
 
+@pytest.mark.slow
 def test_the_function_and_later_ones_see_the_file_of_each_row():
     def program(**options):
         rows = SOURCES["small files"]().map(lambda row: (row, rr.task.input_path), **options)
@@ -145,11 +151,13 @@ def test_the_function_and_later_ones_see_the_file_of_each_row():
         assert program(threads=True) == program()
 
 
+@pytest.mark.slow
 def test_an_error_names_the_file_and_line_of_its_row():
     with on_slots(2), pytest.raises(rr.TaskFailed, match="in/a, line 8"):
         SOURCES["one file"]().map(lambda row: 1 / (int(row) - 7), threads=True).collect()
 
 
+@pytest.mark.slow
 def test_a_shuffle_gets_the_rows_in_their_order():
     def program(**options):
         pairs = SOURCES["one file"]().flat_map(doubled, **options)
@@ -171,6 +179,7 @@ def test_a_result_that_cannot_travel_is_never_skipped():
         assert b"".join(sorted(written(rows).values())) == b"a\nb\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [
@@ -197,6 +206,7 @@ def test_neighbours_go_to_different_shares():
         assert len(set(SOURCES["gzip"]().map(running_task, threads=True).collect()[-4:])) == 4
 
 
+@pytest.mark.slow
 def test_few_tasks_that_stay_as_they_are_get_all_calls_in_turn(jobs):
     with on_slots(4):
         rr.items([1, 2], per_task=1).map(abs, threads=True).keep("numbers").collect()
@@ -241,6 +251,7 @@ def test_a_plain_function_that_is_dealt_as_on_a_ring_loses_no_row_to_slices(
         assert rows.collect() == list(range(-1, COUNT - 1))
 
 
+@pytest.mark.slow
 def test_a_dealt_batch_holds_only_the_rows_without_a_stored_result():
     def sized(batch):
         return [len(batch)] * len(batch)
@@ -262,6 +273,7 @@ def test_batches_span_files_as_without_the_option():
     assert batches[0] == batches[1]
 
 
+@pytest.mark.slow
 def test_rows_for_the_client_take_few_tasks_on_many_slots():
     with on_slots(48) as session:
         rr.items(range(500), per_task=500).distinct().map(abs, threads=True).collect()
@@ -280,6 +292,7 @@ def test_undealt_calls_overlap_across_the_files_of_a_task(jobs, monkeypatch):
     assert shared_step(jobs[-1])[0].mapper.spans_files
 
 
+@pytest.mark.slow
 def test_threads_and_a_rate_are_no_edit_of_a_cached_function():
     calls = []
     for options in {}, {"threads": True, "per_minute": 1e9}:
@@ -301,13 +314,13 @@ def test_a_task_that_gets_no_row_from_an_earlier_step_keeps_its_part(more):
         assert parts("dealt", threads=True) == parts("plain")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 5))
 def test_no_form_shows_in_a_random_program(seed):
     assert waiting_programs.problem(seed) == ""
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_results_that_are_in_order_do_not_pile_up_in_memory(monkeypatch):
     monkeypatch.setattr("mapreduce.tasks.attempts.attempt_input.DEALING_BYTES", 16 << 20)
     monkeypatch.setattr("mapreduce.tasks.calls.window.READ_AHEAD_TIMES", 1)

@@ -203,6 +203,7 @@ def printing(row: dict[str, Any]) -> dict[str, Any]:
     return row
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", PROGRAMS)
 def test_an_effect_takes_place_once_for_each_row(name: str) -> None:
     with rr.session(inline=True):
@@ -210,7 +211,6 @@ def test_an_effect_takes_place_once_for_each_row(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("peers", [0, 3])
 def test_so_it_does_on_workers_and_peers(peers: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def check_all(**options: Any) -> None:
@@ -227,6 +227,7 @@ def test_so_it_does_on_workers_and_peers(peers: int, tmp_path: Path, monkeypatch
         check_all(workers=3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in PROGRAMS if name != "a job's sample"])
 def test_a_declared_function_is_called_once_for_each_row(
     name: str, capsys: pytest.CaptureFixture[str]
@@ -237,6 +238,7 @@ def test_a_declared_function_is_called_once_for_each_row(
     assert calls_in(capsys.readouterr().out) == Counter(NUMBERS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "name", ["a sort's sample", "unlike tables behind a filter", "both tables of a join"]
 )
@@ -255,6 +257,7 @@ def test_a_function_without_effects_keeps_the_quicker_plan(
         assert calls_in(capsys.readouterr().out).total() == ROWS
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("inline")
 def test_where_rows_cannot_be_stored_first_the_action_fails_and_names_the_option() -> None:
     write_inputs()

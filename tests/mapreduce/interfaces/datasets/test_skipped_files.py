@@ -44,6 +44,7 @@ def check_same_table(table: str, where: Any) -> None:
     assert some.collect() == every.collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("types", "trust", "days"),
     [({}, None, "13"), (None, True, "13"), (None, None, "123456"), ({}, False, "123456")],
@@ -61,6 +62,7 @@ def test_recorded_and_trusted_folders_are_skipped(
     assert rr.read_parquet("copy").count() == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", [THIRD, [("day", "in", [])], [("day", "!=", 5), ("n", ">", 2)]])
 def test_the_columns_and_types_of_other_days_stay(where: Any) -> None:
     write_days("out")
@@ -73,6 +75,7 @@ def test_a_stored_column_goes_before_a_trusted_folder() -> None:
     assert rr.read_parquet("out", where=THIRD, trust_folders=True).count() == 2
 
 
+@pytest.mark.slow
 def test_parts_and_dealt_rows_stay() -> None:
     def results(trust: bool | None) -> Any:
         rows = rr.read_parquet("out", where=THIRD, trust_folders=trust)

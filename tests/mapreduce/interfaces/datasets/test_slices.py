@@ -103,6 +103,7 @@ ENDINGS: dict[str, Callable[[Rows], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(len(ENDINGS)))
 def test_rows_parts_bytes_and_counters_do_not_depend_on_the_slots(
     seed: int, monkeypatch: pytest.MonkeyPatch
@@ -124,6 +125,7 @@ def test_rows_parts_bytes_and_counters_do_not_depend_on_the_slots(
     assert outcomes[0] == outcomes[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_a_function_of_rows_gets_a_task_for_every_slot(kind: str) -> None:
     with on_slots(32):
@@ -245,6 +247,7 @@ class Numbering:
         return self.lines
 
 
+@pytest.mark.slow
 def test_a_function_that_carries_state_from_row_to_row_sees_its_whole_file() -> None:
     total = 0
     counter = numbers()
@@ -308,6 +311,7 @@ def test_an_input_that_changes_after_its_slices_were_chosen_is_read_whole(
         assert rows.count() == 41
 
 
+@pytest.mark.slow
 def test_a_bad_record_in_a_slice_is_named_by_its_line_or_skipped_once() -> None:
     Path("a.gz").write_bytes(gzip.compress(b"1\n2\n3\n{\n5\n0\n7\n"))
     rows = rr.read("a.gz", rr.JsonLines())

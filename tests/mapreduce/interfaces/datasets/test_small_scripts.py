@@ -32,13 +32,13 @@ def printed(program: str) -> list[str]:
     return subprocess.check_output(command, text=True, timeout=60).split()
 
 
+@pytest.mark.slow
 def test_mapping_items_imports_nothing_for_tables_or_outputs() -> None:
     program = "with rr.session(inline=True): rr.items(range(10)).map(abs).collect()\nprint(*sys.modules)"
     assert not NOT_FOR_ITEMS.intersection(printed(program))
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_mapping_lines_imports_nothing_for_tables_rings_or_failures(tmp_path: Path) -> None:
     (tmp_path / "in").write_text("a\n")
     program = f"rr.read('{tmp_path}/in').map(str.upper).write('{tmp_path}/out')\nprint(*sys.modules)"

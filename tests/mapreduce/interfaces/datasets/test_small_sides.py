@@ -16,6 +16,7 @@ from mapreduce import plan
 from mapreduce.interfaces.datasets import small_tables
 from mapreduce.interfaces.datasets.rules import small_sides
 from tests.mapreduce.interfaces.datasets.test_rules import explained, ran, table
+from tests.seeds import seeds
 
 TOTAL: Any = {"total": ("sum", "v")}
 LEFT = [{"k": n % 5, "v": n / 10, "note": "x" * 200} for n in range(20)]
@@ -49,6 +50,7 @@ def way_of(rows: rr.Dataset[Any] | Callable[[], int]) -> str:
     return "again" if any("runs again with a shuffled join" in line for line in told) else "broadcast"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", "left", "semi", "anti", "right", "outer"])
 def test_a_join_is_broadcast_unless_it_keeps_the_unmatched_rows_of_the_small_table(how: str) -> None:
     rows = joined([*LEFT, {"k": None, "v": 7}], [*RIGHT, {"k": None}, {"k": 1}, {"k": 9}], how=how)
@@ -56,6 +58,7 @@ def test_a_join_is_broadcast_unless_it_keeps_the_unmatched_rows_of_the_small_tab
     assert way_of(rows.count) == way_of(rows.aggregate(TOTAL, "k")) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["inner", "right", "left", "semi"])
 def test_the_small_table_may_be_the_left_one_and_items(how: Any) -> None:
     rows = rr.items(RIGHT).join(table("left", LEFT), "k", how=how).aggregate({"n": "count"}, "name")
@@ -85,11 +88,13 @@ def test_nothing_is_broadcast_where_order_or_calls_could_show() -> None:
         assert small_sides.NAME not in explained(rows)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("odd", [{"v": 1}, {"k": 1, "name": "left"}, {"k": "1"}])
 def test_a_left_row_that_only_a_shuffle_can_judge_has_the_job_run_again(odd: dict[str, Any]) -> None:
     assert way_of(joined([*LEFT, odd], how="left").aggregate(TOTAL, "name")) == "again"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [1.0, True])
 def test_a_key_that_equals_an_integer_finds_its_row(key: object) -> None:
     def totals(k: object) -> list[Any]:
@@ -98,12 +103,14 @@ def test_a_key_that_equals_an_integer_finds_its_row(key: object) -> None:
     assert totals(key) == totals(1)
 
 
+@pytest.mark.slow
 def test_a_loop_over_the_rows_also_gets_the_second_run() -> None:
     rows = joined([*LEFT, {"v": 1}]).aggregate({"n": "count"})
     with rr.session(workers=1):
         assert list(rows) == [{"n": 16}]
 
 
+@pytest.mark.slow
 def test_a_task_without_memory_has_the_job_run_again(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: object) -> None:
         raise MemoryError
@@ -112,6 +119,7 @@ def test_a_task_without_memory_has_the_job_run_again(monkeypatch: pytest.MonkeyP
     assert way_of(joined().count) == "again"
 
 
+@pytest.mark.slow
 def test_a_small_file_is_judged_by_the_used_columns_of_its_rows(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(small_tables, "MAX_BYTES", 5000)
     Path("wide.gz").write_bytes(gzip.compress(b"x" * 9000))
@@ -139,7 +147,8 @@ def test_explain_names_the_first_job_and_what_depends_on_it() -> None:
     assert "unless its rows are small too, the join is shuffled" in text
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(11))
 def test_tables_with_random_columns_give_the_rows_of_a_shuffle(seed: int) -> None:
     dice = Random(seed)
     names = ["a", "a_right", "A", "b", "c", "d", "k_right"]

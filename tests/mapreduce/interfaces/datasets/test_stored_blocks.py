@@ -20,6 +20,7 @@ from mapreduce.records.values.keeping import kept_pairs
 from mapreduce.steps.operations import Aggregate
 from mapreduce.steps.plain_summaries import AggregateForm
 from mapreduce.tasks.attempts import row_attempt
+from tests.seeds import seeds
 
 pytestmark = pytest.mark.skipif(compiled.core is None, reason="needs the compiled core")
 ODD_TERMS = [None, True, -0.0, 2**62, -(2**63), 2**70, 1e280, 9e279, 1e-200, 1e100, 1e-60, Decimal("1.50")]
@@ -97,8 +98,9 @@ def test_a_block_that_is_cut_short_is_declined() -> None:
     assert not any(join_columns(data[:end]) for end in range(len(data)))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("inline")
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_a_stored_join_and_its_aggregate_agree_with_python(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:

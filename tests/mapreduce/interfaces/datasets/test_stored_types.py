@@ -42,6 +42,7 @@ def stored_types() -> list[Any]:
     return [pq.read_schema(path).field("v").type for path in sorted(glob("t/day=*/part-*"))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("days", [[1], [1, 2]])
 @pytest.mark.parametrize(("kind", "fitting", "other"), CASES, ids=[str(case[0]) for case in CASES])
 def test_a_rewritten_day_keeps_its_type_unless_a_value_would_change(

@@ -26,6 +26,7 @@ def kept_table(table: str, name: str | None = None) -> Any:
     return kept
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [replace, overwrite])
 def test_kept_rows_undo_no_later_write_and_can_be_merged_with_it(out: str, write: Any) -> None:
     kept = kept_table(out)
@@ -36,6 +37,7 @@ def test_kept_rows_undo_no_later_write_and_can_be_merged_with_it(out: str, write
     assert days_in(out) == MERGED
 
 
+@pytest.mark.slow
 def test_a_keep_of_kept_rows_is_as_old_as_they_are() -> None:
     kept = kept_table("out")
     add_late("out", LATE)
@@ -45,6 +47,7 @@ def test_a_keep_of_kept_rows_is_as_old_as_they_are() -> None:
         replace(later, str(Path("out").absolute()))
 
 
+@pytest.mark.slow
 def test_a_change_while_the_keep_is_computed_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     from mapreduce.interfaces.datasets.running.groundwork import Groundwork
 
@@ -56,6 +59,7 @@ def test_a_change_while_the_keep_is_computed_counts(monkeypatch: pytest.MonkeyPa
         replace(kept, "out")
 
 
+@pytest.mark.slow
 def test_a_named_keep_follows_the_table() -> None:
     kept = kept_table("out", "stored")
     add_late("out", LATE)
@@ -63,6 +67,7 @@ def test_a_named_keep_follows_the_table() -> None:
     assert days_in("out") == MERGED
 
 
+@pytest.mark.slow
 def test_kept_rows_may_replace_the_unchanged_folders_and_still_not_the_others(out: str) -> None:
     kept = kept_table(out)
     add_late(out, LATE)
@@ -71,6 +76,7 @@ def test_kept_rows_may_replace_the_unchanged_folders_and_still_not_the_others(ou
         replace(kept, out)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [replace, overwrite])
 def test_a_loop_may_add_to_its_last_write_but_not_drop_it(out: str, write: Any) -> None:
     kept = kept_table(out)
@@ -81,6 +87,7 @@ def test_a_loop_may_add_to_its_last_write_but_not_drop_it(out: str, write: Any) 
     assert days_in(out) == MERGED
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("write", [replace, overwrite])
 def test_kept_rows_may_be_written_twice(write: Any) -> None:
     kept = kept_table("out")
@@ -89,6 +96,7 @@ def test_kept_rows_may_be_written_twice(write: Any) -> None:
     assert days_in("out") == OLD
 
 
+@pytest.mark.slow
 def test_a_change_after_the_own_write_counts() -> None:
     kept = kept_table("out")
     replace(kept, "out")
@@ -97,6 +105,7 @@ def test_a_change_after_the_own_write_counts() -> None:
         replace(kept, "out")
 
 
+@pytest.mark.slow
 def test_a_folder_that_was_read_and_gets_no_rows_stays_with_a_warning(out: str, capsys: Any) -> None:
     forget_warnings()
     replace(rows_of(OLD), out)
@@ -108,6 +117,7 @@ def test_a_folder_that_was_read_and_gets_no_rows_stays_with_a_warning(out: str, 
     assert days_in(out) == OLD
 
 
+@pytest.mark.slow
 def test_moved_rows_draw_that_warning_and_a_look_up_does_not(capsys: Any) -> None:
     forget_warnings()
     kept = kept_table("out")
@@ -131,6 +141,7 @@ def test_a_stored_csv_cell_gains_no_second_apostrophe(options: dict[str, Any], i
     assert [row["+1s"] for row in before] == texts
 
 
+@pytest.mark.slow
 def test_kept_rows_that_replace_their_csv_input_have_the_parts_of_a_copy() -> None:
     rr.items([{"n": n, "m": 0} for n in range(4)], per_task=4).write_csv("out")
     kept = rr.read_csv("out").map(dict).sort("n").keep()

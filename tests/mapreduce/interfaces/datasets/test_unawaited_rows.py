@@ -34,6 +34,7 @@ ACTIONS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"threads": True}, {"on_bad_record": "skip:9"}], ids=str)
 @pytest.mark.parametrize("action", ACTIONS)
 @pytest.mark.parametrize("function", FUNCTIONS)

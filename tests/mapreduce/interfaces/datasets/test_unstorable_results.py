@@ -78,6 +78,7 @@ def check_fails_at_once(action, rows):
     assert len(calls()) < COUNT
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", RESULTS)
 @pytest.mark.parametrize("action", ACTIONS)
 def test_a_dealt_function_fails_at_its_first_such_result(action, result):
@@ -115,6 +116,7 @@ def test_the_job_does_not_try_python_rows_instead_of_tables():
     assert max(calls().values()) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ["collect", "count", "json", "parquet", "write"])
 def test_a_result_without_a_pickle_works_if_its_step_can_store_it(action):
     with on_slots(2):
@@ -131,6 +133,7 @@ def test_counters_need_no_results(result):
     assert calls() == Counter(map(str, range(COUNT)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("result", RESULTS)
 def test_it_is_a_bad_record_where_those_are_skipped(result):
     with on_slots(2):

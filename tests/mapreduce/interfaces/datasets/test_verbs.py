@@ -37,6 +37,7 @@ def test_limit_calls_a_function_for_few_rows() -> None:
     assert seen == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_a_sample_does_not_depend_on_tasks_and_takes_equal_rows_singly() -> None:
     samples = [rr.items(range(400), per_task=size).sample(0.25).collect() for size in (70, 400)]
     with rr.items(range(400), per_task=90).sample(0.25).job().run(inline=True) as result:
@@ -138,6 +139,7 @@ def test_only_a_second_pass_is_warned_of(
     assert ("twice" in capsys.readouterr().err) == warns
 
 
+@pytest.mark.slow
 def test_a_function_behind_a_small_shuffle_gets_many_tasks_in_the_same_order() -> None:
     grouped = rr.items([(n, 1) for n in range(32)], per_task=32).group(
         lambda key, values: [(key, sum(values))]

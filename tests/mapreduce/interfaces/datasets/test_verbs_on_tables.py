@@ -59,6 +59,7 @@ def verbs_for(key: list[str], reverse: bool) -> dict[str, Verb]:
     }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(len(COLUMNS)))
 def test_tables_give_the_rows_of_python_values(seed: int) -> None:
     random = Random(seed)
@@ -120,6 +121,7 @@ def test_distinct_puts_nan_where_python_rows_have_it() -> None:
     assert repr(source.distinct().collect()) == repr(source.map(dict).distinct().collect())
 
 
+@pytest.mark.slow
 def test_nans_are_equal_but_have_no_order() -> None:
     source = stored({"x": [math.nan, -math.nan, None, 1.0]})
     assert source.distinct().count() == 3
@@ -127,6 +129,7 @@ def test_nans_are_equal_but_have_no_order() -> None:
         source.sort("x").collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", [{"n": [1.5], "new": ["x"]}, {"n": [1.5]}, {"n": ["one"]}])
 def test_files_that_differ_keep_their_own_rows(later: Any, capsys: pytest.CaptureFixture[str]) -> None:
     source = stored({"n": [2]}, later)

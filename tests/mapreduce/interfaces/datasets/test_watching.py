@@ -140,6 +140,7 @@ def test_a_cause_whose_class_needs_attributes_can_be_printed(kind: type[Exceptio
     assert kind.__name__ in "".join(traceback.format_exception(cause))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("inline")
 @pytest.mark.parametrize("per_task", [1, 2])
 @pytest.mark.parametrize("key", [77, ("it's", 1)])
@@ -161,6 +162,7 @@ def test_items_names_what_a_pandas_table_loses(capsys: pytest.CaptureFixture[str
         rr.items(frame.groupby("city").agg({"city": "count"}))
 
 
+@pytest.mark.slow
 def test_explain_gives_the_number_of_tasks_that_read_items() -> None:
     with rr.session(inline=True) as session:
         batches = rr.items(range(40)).map_batches(list, size=10)

@@ -96,6 +96,7 @@ def test_a_ring_counts_the_same_partitions_and_a_job_without_a_width_keeps_its_o
     assert [graph.partitions_of(record, step) for step in (0, 1)] == partitions
 
 
+@pytest.mark.slow
 def test_map_tasks_before_a_combiner_follow_the_size_and_not_the_slots() -> None:
     for slots in (1, 2, 128):
         assert stages(lambda: sums(pairs()).collect(), slots) == {
@@ -104,11 +105,13 @@ def test_map_tasks_before_a_combiner_follow_the_size_and_not_the_slots() -> None
         }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("slots", "tasks"), [(2, 16), (17, 17), (48, 48), (128, 81)])
 def test_map_tasks_before_an_exact_shuffle_follow_the_slots(slots: int, tasks: int) -> None:
     assert stages(lambda: pairs().distinct().collect(), slots)["distinct map"] == tasks
 
 
+@pytest.mark.slow
 def test_one_more_slot_cuts_only_one_more_of_many_equal_files() -> None:
     Path("in").mkdir()
     for number in range(9):
@@ -139,6 +142,7 @@ def declared_fractions(action: Callable[[], object], slots: int = 2) -> list[flo
     return [call.kwargs["declared_fraction"] for call in divider.call_args_list]
 
 
+@pytest.mark.slow
 def test_a_wide_stage_tapes_a_quick_divisible_function_no_longer_than_16_tasks_would(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -148,23 +152,27 @@ def test_a_wide_stage_tapes_a_quick_divisible_function_no_longer_than_16_tasks_w
     assert shares == [1] * 16 + [16 / 48] * 48
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slots", [2, 5, 20])
 def test_the_splits_and_slices_of_a_small_input_keep_their_whole_allowance(slots: int) -> None:
     assert set(declared_fractions(lambda: lines().map(slow_pair).collect(), slots)) == {1}
 
 
+@pytest.mark.slow
 def test_a_join_that_reads_its_own_tables_still_does_so_on_many_slots() -> None:
     found = stages(lambda: joined(partitions=3).count(), 48)
     assert found["join map"] == 2 * 48
     assert list(found) == list(stages(lambda: joined(partitions=3).count(), 2))
 
 
+@pytest.mark.slow
 def test_a_shuffle_whose_order_ends_in_a_sum_gets_more_partitions_and_the_last_one_does_not() -> None:
     wide, narrow = (stages(lambda: sums(joined()).collect(), off=off) for off in ((), WIDTH_RULES))
     assert (wide["join reduce"], narrow["join reduce"]) == (48, 7)
     assert wide["reduce_by_key reduce"] == narrow["reduce_by_key reduce"]
 
 
+@pytest.mark.slow
 def test_a_join_that_takes_its_partitions_from_its_files_gets_them_too() -> None:
     def count() -> int:
         return pairs().map(record).join(pairs("right").map(record), "k").count()
@@ -186,11 +194,13 @@ ORDER_SHOWS: dict[str, Callable[[Rows], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ORDER_SHOWS)
 def test_a_join_gets_no_width_where_its_order_shows(name: str) -> None:
     assert stages(lambda: ORDER_SHOWS[name](joined()))["join reduce"] == 7
 
 
+@pytest.mark.slow
 def test_partitions_stay_where_they_would_multiply_the_states_that_decide_an_aggregates_parts() -> None:
     def aggregated(**options: Any) -> Callable[[], object]:
         return lambda: joined().map(record).aggregate(SUM, "k", **options).collect()
@@ -199,6 +209,7 @@ def test_partitions_stay_where_they_would_multiply_the_states_that_decide_an_agg
     assert stages(aggregated(partitions=2))["join reduce"] == 48
 
 
+@pytest.mark.slow
 def test_a_reducer_with_state_gets_one_partition() -> None:
     seen: list[int] = []
 
@@ -220,6 +231,7 @@ STORING: dict[str, Callable[[Rows], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", STORING)
 def test_no_float_changes_ahead_of_what_may_be_the_key_of_a_stored_result(name: str) -> None:
     def action() -> object:
@@ -229,6 +241,7 @@ def test_no_float_changes_ahead_of_what_may_be_the_key_of_a_stored_result(name: 
     assert (found["left-pairs map"], found["join reduce"], found["reduce_by_key reduce"]) == (16, 4, 3)
 
 
+@pytest.mark.slow
 def test_a_named_keep_has_the_same_tasks_on_any_number_of_slots() -> None:
     def kept(slots: int) -> Stages:
         return stages(lambda: lines().distinct().keep(f"on-{slots}").count(), slots)
@@ -236,6 +249,7 @@ def test_a_named_keep_has_the_same_tasks_on_any_number_of_slots() -> None:
     assert kept(48) == kept(2)
 
 
+@pytest.mark.slow
 def test_a_sessions_split_size_leaves_no_stage_a_width() -> None:
     def action() -> object:
         return sums(joined()).collect()
@@ -252,6 +266,7 @@ def test_an_output_keeps_its_parts_if_a_shuffle_reads_its_rows_too() -> None:
     assert len(list(Path("rows").glob("part-*"))) == 16
 
 
+@pytest.mark.slow
 def test_the_batches_of_a_later_step_see_no_width(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mapreduce.records.shuffle.run_format.FIRST_BLOCK_VALUES", 20)
     monkeypatch.setattr("mapreduce.records.shuffle.run_format.MAX_BLOCK_VALUES", 20)
@@ -265,6 +280,7 @@ def test_the_batches_of_a_later_step_see_no_width(monkeypatch: pytest.MonkeyPatc
     assert sizes(()) == sizes(WIDTH_RULES)
 
 
+@pytest.mark.slow
 def test_a_function_that_may_be_slow_gets_enough_pieces_behind_a_shuffle(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -273,6 +289,7 @@ def test_a_function_that_may_be_slow_gets_enough_pieces_behind_a_shuffle(
     assert stages(lambda: lines().distinct().map(slow_pair).collect(), 20)["map map"] >= 4 * 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", [{"divisible": True}, {"concurrency": 100}])
 def test_a_function_with_an_option_is_not_taken_for_quick(option: dict[str, Any]) -> None:
     def action() -> object:
@@ -281,15 +298,18 @@ def test_a_function_with_an_option_is_not_taken_for_quick(option: dict[str, Any]
     assert stages(action, 20)["map map"] >= 4 * 20
 
 
+@pytest.mark.slow
 def test_steps_behind_a_keep_are_wide() -> None:
     assert stages(lambda: sums(pairs().keep().join(pairs("right"))).count())["join reduce"] == 48
 
 
+@pytest.mark.slow
 def test_splits_stay_where_they_are_parts_or_a_sort_samples_them() -> None:
     assert stages(lambda: pairs().write("out"), 48) == {"map map": 16}
     assert stages(lambda: pairs().union(pairs("right")).sort().count(), 48)["map map"] == 16
 
 
+@pytest.mark.slow
 def test_the_parts_of_a_sort_do_not_follow_its_splits() -> None:
     def parts(slots: int) -> list[str]:
         assert stages(lambda: pairs().sort().write(f"out-{slots}"), slots)["sort map"] == max(16, slots)
@@ -298,6 +318,7 @@ def test_the_parts_of_a_sort_do_not_follow_its_splits() -> None:
     assert parts(2) == parts(48)
 
 
+@pytest.mark.slow
 def test_tasks_stay_where_the_user_has_chosen_them_or_a_function_could_tell() -> None:
     seen: list[str] = []
 
@@ -316,6 +337,7 @@ def test_tasks_stay_where_the_user_has_chosen_them_or_a_function_could_tell() ->
     assert stages(lambda: sums(joined()).collect(), optimize=False)["join reduce"] == 4
 
 
+@pytest.mark.slow
 def test_large_parts_are_cut_for_the_next_map_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("mapreduce.records.shuffle.run_format.FIRST_BLOCK_VALUES", 20)
     monkeypatch.setattr("mapreduce.records.shuffle.run_format.MAX_BLOCK_VALUES", 20)
@@ -330,6 +352,7 @@ def test_large_parts_are_cut_for_the_next_map_tasks(monkeypatch: pytest.MonkeyPa
     assert [stages(texts, slots)["map map"] for slots in (2, 30)] == [16, 30]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "action",
     [
@@ -353,6 +376,7 @@ def test_a_quick_job_of_400_kb_has_few_tasks_on_48_slots(action: Callable[[Rows]
     assert sum(stages(at_full_size, 48).values()) <= 40
 
 
+@pytest.mark.slow
 def test_a_function_that_may_be_slow_keeps_its_slices_of_a_small_input_also_behind_a_quick_step() -> None:
     for rows in (lambda: lines().map(slow_pair), lambda: lines().map(str).map(slow_pair, max_attempts=2)):
         assert min(stages(lambda rows=rows: rows().collect(), 20).values()) >= 8 * 20
@@ -362,11 +386,13 @@ class OwnText(rr.Text):
     pass
 
 
+@pytest.mark.slow
 def test_a_users_reader_may_be_slow_so_it_keeps_its_slices_and_its_splits() -> None:
     assert stages(lambda: lines(reader=OwnText()).map(pair).collect(), 20)["map map"] >= 8 * 20
     assert stages(lambda: sums(lines(reader=OwnText()).map(pair)).collect())["reduce_by_key map"] == 16
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("partitions", "slots"), [(None, 48), (3, 100)])
 def test_wide_splits_of_a_large_input_spare_it_the_reassembly(
     partitions: int | None, slots: int, monkeypatch: pytest.MonkeyPatch
@@ -379,6 +405,7 @@ def test_wide_splits_of_a_large_input_spare_it_the_reassembly(
     assert list(stages(action, slots)) == list(stages(action, 2))
 
 
+@pytest.mark.slow
 def test_a_reassembled_step_has_the_partitions_that_it_has_on_two_slots() -> None:
     def action() -> object:
         return sums(lines().map(slow_pair).reduce_by_key(max)).collect()
@@ -388,6 +415,7 @@ def test_a_reassembled_step_has_the_partitions_that_it_has_on_two_slots() -> Non
     assert many["reduce_by_key reduce"] == two["reduce_by_key reduce"] == 48
 
 
+@pytest.mark.slow
 def test_a_join_that_measures_its_tables_has_the_partitions_of_one_that_stores_them(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -414,7 +442,8 @@ def test_parts_that_a_ring_appends_get_one_more_slice_for_each_slot(slots: int) 
     assert len(sizing.slices_of_files(splits, rr.Text(), demand)) == (min(slots, 64) if slots > 16 else 0)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
 def test_widths_change_only_the_last_digits_of_a_drawn_program(seed: int) -> None:
     wide = run(seed, 48)
     with mock.patch.object(widths, "apply", lambda job, _: job):
@@ -422,13 +451,13 @@ def test_widths_change_only_the_last_digits_of_a_drawn_program(seed: int) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(30)))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_slices_of_slow_functions_change_no_width_and_no_digit(seed: int) -> None:
     assert run(SLOW_SEEDS + seed, 2).answer == run(SLOW_SEEDS + seed, 48).answer
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(60)))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_more_slots_cost_a_drawn_program_of_quick_functions_no_stage_and_few_bytes(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -449,6 +478,7 @@ SUMMARIES: dict[str, Callable[[Rows], object]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SUMMARIES)
 def test_a_summary_of_json_without_a_function_gets_all_slots_and_the_same_answer(name: str) -> None:
     Path("in.jsonl").write_text("".join(json.dumps(record(n % 50, n / 7)) + "\n" for n in range(4_000)))

@@ -65,6 +65,7 @@ def test_a_name_that_promises_another_form_is_refused(name: str, out_format: str
         rr.items([{"n": 1}]).write(name, out_format=out_format)
 
 
+@pytest.mark.slow
 def test_a_name_of_csv_takes_only_the_lines_that_a_function_has_made() -> None:
     rows = rr.items([("a", "b")])
     with pytest.raises(rr.JobDefinitionError, match="'csv-header'"):
@@ -115,6 +116,7 @@ def test_a_broadcast_join_publishes_nothing_before_its_columns_are_known() -> No
     assert files_in("out") == {"part-00000": "earlier\n"}
 
 
+@pytest.mark.slow
 def test_a_named_keep_that_is_written_over_its_input_stays() -> None:
     rr.items(["a"]).write("data")
     rows = rr.read("data/p*").map(lambda line: line + "!").keep("marked")
@@ -122,6 +124,7 @@ def test_a_named_keep_that_is_written_over_its_input_stays() -> None:
     assert rows.collect() == ["a!"]
 
 
+@pytest.mark.slow
 def test_a_named_keep_outlasts_its_input() -> None:
     Path("data").mkdir()
     Path("data/download").write_text("a\n")

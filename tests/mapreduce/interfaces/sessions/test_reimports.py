@@ -78,7 +78,7 @@ def write(path: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("path", "statement"),
     [
-        pytest.param("src/model.py", "import model", marks=pytest.mark.gate),
+        ("src/model.py", "import model"),
         ("model.py", "import model"),
         ("src/model.py", "from src import model"),
     ],
@@ -144,7 +144,7 @@ with rr.session(workers=1):
 @pytest.mark.parametrize(
     "patch",
     [
-        pytest.param("html.escape = bracketed(html.escape)", marks=pytest.mark.gate),
+        "html.escape = bracketed(html.escape)",
         "html.escape = functools.cache(bracketed(html.escape))",
         "string.Template.substitute = bracketed(string.Template.substitute)",
     ],

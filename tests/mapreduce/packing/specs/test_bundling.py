@@ -135,6 +135,7 @@ def test_a_job_by_module_brings_its_package(tmp_path: Path, monkeypatch: pytest.
     assert list(packed.files) == ["ring_beside.py", "ring_jobs/count.py"]
 
 
+@pytest.mark.slow
 def test_a_job_by_value_brings_the_modules_that_its_functions_name(tmp_path: Path) -> None:
     write(
         tmp_path, script=SCRIPT, ring_helper="def up(text): return text.upper()", ring_late="", ring_other=""
@@ -174,6 +175,7 @@ def test_too_many_bytes_are_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPa
         bundled(tmp_path)
 
 
+@pytest.mark.slow
 def test_a_bundle_runs_where_the_users_directory_is_not(tmp_path: Path) -> None:
     home, away = tmp_path / "home", tmp_path / "away"
     write(

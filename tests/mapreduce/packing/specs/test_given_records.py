@@ -87,6 +87,7 @@ def test_many_records_keep_their_order_in_several_files(place: Place) -> None:
     assert done.report["map_tasks"] == 5
 
 
+@pytest.mark.slow
 def test_a_failure_names_the_record(place: Place) -> None:
     error = place.failure(Job(lambda record: [(1 / record, 1)]), records=[*[1] * 1_500, 0])
     assert "at record 1,501: ZeroDivisionError" in str(error)
@@ -130,6 +131,7 @@ def test_batches_hold_no_more_records_than_asked_for(place: Place, kind: str) ->
     assert done.pairs == [("", ["a", "b"])]
 
 
+@pytest.mark.slow
 def test_a_mistake_behind_the_first_records_is_not_met(place: Place) -> None:
     damaged = place.write("in.txt", b"a\nb\n\xff\n")
     assert place.run(Job(same), damaged, limit=2, inline=True).pairs == [("a", 1), ("b", 1)]

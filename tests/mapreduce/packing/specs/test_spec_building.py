@@ -25,7 +25,6 @@ def words(line: str) -> Any:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("own", "told", "shown"),
     [("", "", "job"), ("", "count", "count"), ("mine", "count", "mine"), ("mine", "", "mine")],
@@ -78,6 +77,7 @@ def test_a_step_with_too_many_runs_is_refused_with_a_number_of_partitions_that_i
     assert len(spec.plan.steps[0].splits) == 3
 
 
+@pytest.mark.slow
 def test_a_step_with_side_effects_gets_backups_only_at_its_users_word(tmp_path: Path) -> None:
     def has_backups(job: Job) -> bool:
         return spec_of(job, bundle(pack(job)), expand([str(tmp_path / "in")])).plan.steps[0].backups

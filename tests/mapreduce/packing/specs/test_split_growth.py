@@ -65,6 +65,7 @@ def finished(parts: int, part_bytes: int, split_bytes: int) -> StageRecord:
     return StageRecord(kind=StageKind.MAP, tasks=parts, partitions=1, winners=(winner,) * parts)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("count", "size_bytes", "splittable"),
     [(600, GIB, True), (1, 10**12, True), (8_200, 36 * MIB, True), (16_400, 20 * MIB, False)],
@@ -77,6 +78,7 @@ def test_a_ring_takes_an_input_with_too_many_default_splits(
     assert sum(split.size_bytes for split in step.splits) == count * size_bytes
 
 
+@pytest.mark.slow
 def test_splits_that_fit_stay() -> None:
     plan = plan_of(SHUFFLE, files(512, GIB))
     assert (len(plan.steps[0].splits), plan.split_bytes) == (MAX_TASKS, DEFAULT_SPLIT_BYTES)
@@ -100,6 +102,7 @@ def test_two_inputs_of_a_join_count_together() -> None:
     assert sum(len(step.splits) for step in plan_of(Job(steps=steps), files(300, GIB)).steps) <= GROWN_TASKS
 
 
+@pytest.mark.slow
 def test_the_record_holds_two_steps_that_convert_a_terabyte_to_three() -> None:
     plan = plan_of(Job(keyed), files(1_024, GIB))
     splits = plan.steps[0].splits

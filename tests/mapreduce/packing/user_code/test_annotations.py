@@ -116,6 +116,7 @@ def script(definitions: str, result: str = "") -> Iterator[Any]:
         yield module
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 def test_another_process_gives_the_scripts_answer(case: str, worker: Any) -> None:
     with script(*CASES[case]) as main:
@@ -147,6 +148,7 @@ def test_a_function_may_name_a_type_that_only_type_checkers_import() -> None:
         Job(mapper=main.functools.partial(main.g, n=2))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("arguments", [(), (-5,), (1, 3), (0.5,), (1, 1.0), (2**70,), (Fraction(1, 3), 2)])
 def test_a_counter_continues_where_it_stood(arguments: tuple[Any, ...]) -> None:
     counter = count(*arguments)

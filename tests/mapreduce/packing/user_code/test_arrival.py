@@ -98,6 +98,7 @@ def test_an_edit_of_a_value_shows_in_the_cached_bytecode(
     assert (sent(module.f), len(warned)) == ({}, 1)
 
 
+@pytest.mark.slow
 def test_a_proxy_that_raises_does_not_stop_a_job(helper: Any, warned: list[str]) -> None:
     proxy = "class P:\n    def __getattribute__(self, name): raise RuntimeError(name)\nUNBOUND = P()"
     module = helper(f"{proxy}\nN = 1\ndef f(x): return N or UNBOUND")
@@ -105,6 +106,7 @@ def test_a_proxy_that_raises_does_not_stop_a_job(helper: Any, warned: list[str])
     assert b"_values" in pack(Job(module.f)).job or warned
 
 
+@pytest.mark.slow
 def test_a_job_begins_without_what_a_test_of_its_mapper_has_left(helper: Any, warned: list[str]) -> None:
     module = helper("seen = set()\ndef f(x):\n    if x not in seen:\n        seen.add(x)\n        yield x, 1")
     list(module.f("a"))
@@ -180,6 +182,7 @@ if __name__ == "__main__":
     assert (lines, errors) == (["started", "[10, 20]", "True"], "")
 
 
+@pytest.mark.slow
 def test_a_sentinel_of_a_module_keeps_its_identity(helper: Any) -> None:
     module = helper("class No: pass\nA = object()\nB = No()\ndef f(x, a, b): return [(a is A, b is B)]")
     for function in (module.f, lambda x, a, b: module.f(x, a, b)):  # noqa: PLW0108  # it goes by value

@@ -85,6 +85,7 @@ def pasted(source: str, error: str, label: str = "label.py") -> str:
     return "\n".join(lines)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "line"),
     [
@@ -126,6 +127,7 @@ def f(row): return get_client().ask(row)
 """
 
 
+@pytest.mark.slow
 def test_calling_a_getter_is_no_edit_but_editing_it_is(run: Run) -> None:
     sources = GETTER, GETTER.replace("client = get_client()", ""), GETTER.replace("'a'", "'b'")
     called, fresh, edited = (version_of(run(HEAD + one), 1, {}) for one in sources)
@@ -133,6 +135,7 @@ def test_calling_a_getter_is_no_edit_but_editing_it_is(run: Run) -> None:
     assert packed(run(HEAD + GETTER))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [
@@ -150,6 +153,7 @@ def test_what_a_module_has_made_is_sent_by_name_and_counts_by_content(source: st
     assert version_of(run(source, clients.replace("'a'", "'edited'")), 1, {}).digest != before.digest
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("script", "clients"),
     [
@@ -167,6 +171,7 @@ def test_what_the_program_has_set_up_is_not_taken_from_a_module(script: str, cli
     assert "the program sets own_clients.client up" in refusal(run(cells, clients))
 
 
+@pytest.mark.slow
 def test_a_change_that_no_statement_shows_is_warned_of(run: Run, capfd: pytest.CaptureFixture[str]) -> None:
     packed(run("from own_clients import client\nsetattr(client, 'model', 'b')" + ASKS, "client = Client()"))
     assert re.search(
@@ -174,6 +179,7 @@ def test_a_change_that_no_statement_shows_is_warned_of(run: Run, capfd: pytest.C
     )
 
 
+@pytest.mark.slow
 def test_workers_do_not_take_a_client_from_an_edited_file(run: Run) -> None:
     function = run("from own_clients import client" + ASKS, "client = Client('a')")
     packed(function)
@@ -189,11 +195,13 @@ f = retry(str)
 """
 
 
+@pytest.mark.slow
 def test_a_decorator_may_hold_a_threading_local_unless_workers_would_miss_its_content(run: Run) -> None:
     assert packed(run(RETRIES))
     assert "_thread._local" in refusal(run(RETRIES + "f(1)[1]['model'] = 'a'"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", ["client.ask", "partial(Client.ask, client)", "held(client)"])
 def test_a_client_that_no_function_names_is_named_with_a_remedy_that_works(function: str, run: Run) -> None:
     rest = (
@@ -210,6 +218,7 @@ def test_a_client_that_no_function_names_is_named_with_a_remedy_that_works(funct
     assert moved("row") == "a(row)"
 
 
+@pytest.mark.slow
 def test_a_client_whose_pickle_does_not_open_is_named(run: Run) -> None:
     odd = "class Odd(Client):\n    def __reduce__(self): return int, ('no number',)\n"
     source = (
@@ -249,6 +258,7 @@ label(Report())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inline", [False, pytest.param(True, marks=pytest.mark.slow)])
 def test_a_script_gets_the_answers_of_todays_model_and_classes(inline: bool, tmp_path: Path) -> None:
     (tmp_path / "own_service.py").write_text(SERVICE)
@@ -293,6 +303,7 @@ def test_a_worker_notices_a_setting_that_a_variable_has_chosen(script, clients, 
     assert ("--env MODEL" in difference) == (path is None or path.endswith(".model"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "setting",
     [
@@ -340,6 +351,7 @@ client = Counting()
 """
 
 
+@pytest.mark.slow
 def test_a_used_client_is_called_but_not_one_that_the_script_has_changed(tmp_path: Path) -> None:
     (tmp_path / "own_service.py").write_text(SERVICE)
     (tmp_path / "own_clients.py").write_text(HEAD + COUNTING)
@@ -362,6 +374,7 @@ def moved(source: str, run: Run) -> tuple[Any, str]:
     return function, refusal(function)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [
@@ -401,6 +414,7 @@ def test_no_module_is_offered_that_would_do_more_or_less_than_the_script(source:
     assert "paste" not in moved(source + HOLDS, run)[1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines", ["from dotenv import load_dotenv\nload_dotenv()", "import dotenv\ndotenv.load_dotenv()"]
 )
@@ -409,6 +423,7 @@ def test_a_clients_module_loads_the_variables_as_the_script_did(lines: str, run:
     assert f"\n{lines}\nclient = Client()\n" in moved(f"{lines}\nclient = Client(){HOLDS}", run)[1]
 
 
+@pytest.mark.slow
 def test_a_client_that_cannot_be_pickled_is_refused_with_a_cache_too(run: Run) -> None:
     function = run("client = (one for one in 'a')\ndef f(row): return next(client)")
     with rr.session(workers=1), pytest.raises(JobDefinitionError, match="build its own"):

@@ -146,6 +146,7 @@ log.propagate = False
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["here", pytest.param("ring", marks=pytest.mark.slow)])
 def test_each_record_reaches_the_scripts_handlers_once(tmp_path, place):
     log = tmp_path / "app.log"
@@ -198,24 +199,26 @@ def does_warning_raise(_row):
     return False
 
 
+@pytest.mark.slow
 def test_a_filter_that_raises_counts_for_reuse(tmp_path):
     for action in ("ignore", "error"):
         with warnings.catch_warnings(action=action):
             assert kept_row(does_warning_raise, tmp_path, inline=True) == (action == "error", False)
 
 
+@pytest.mark.slow
 def test_an_error_filter_that_the_program_has_not_set_raises_in_no_worker():
     with warnings.catch_warnings(action="error"), rr.session(workers=1):
         assert rr.items([0]).map(does_warning_raise).collect() == [False]
 
 
+@pytest.mark.slow
 def test_an_error_filter_of_the_initializer_raises_in_workers():
     with rr.session(workers=1, initializer=warnings.simplefilter, initargs=["error"]):
         assert rr.items([0]).map(does_warning_raise).collect() == [True]
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_scripts_error_filter_limit_for_fields_and_directory_hold_in_its_workers(tmp_path):
     (tmp_path / "old.py").write_text("import warnings\nwarnings.warn('old')\nLENGTH = 20")
     (tmp_path / "inner").mkdir()
@@ -262,6 +265,7 @@ def marks(_row=None):
     return os.environ.get("MARKS", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("inline", [False, True])
 def test_an_initializer_runs_once_in_each_process(monkeypatch, inline):
     monkeypatch.setenv("MARKS", "")
@@ -271,7 +275,6 @@ def test_an_initializer_runs_once_in_each_process(monkeypatch, inline):
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_executor_runs_the_sessions_initializer_before_its_own():
     with (
         rr.session(initializer=add_mark, initargs=["a"]),
@@ -293,6 +296,7 @@ def log_privately(_line):
     return []
 
 
+@pytest.mark.slow
 def test_a_logger_that_stops_propagating_in_the_worker_keeps_its_records(caplog):
     rr.Job(log_privately).run(lines=["a"]).close()
     assert caplog.messages == ["travels"]

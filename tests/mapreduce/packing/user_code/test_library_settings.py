@@ -30,6 +30,7 @@ def test_the_list_is_closed():
     assert LIBRARIES.keys() == EXAMPLES.keys() | IN_SCRIPTS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EXAMPLES)
 def test_what_a_setter_sets_is_read_as_a_change(name):
     module = pytest.importorskip(name)

@@ -168,6 +168,7 @@ def test_workers_that_run_assertions_unlike_the_program_say_so(told):
     assert "PYTHONOPTIMIZE" in line
 
 
+@pytest.mark.slow
 def test_globals_that_are_set_before_main_reach_the_job(told, tmp_path):
     source = """
 RATE = 1
@@ -183,7 +184,6 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_module_counts_that_a_kept_task_has_not_found(told):
     source = """
 import importlib.util, pathlib
@@ -334,6 +334,7 @@ assert row() == ("2", "new")
     assert not told(source, **{"site-packages/lib": "def describe(f): return f.__doc__"})
 
 
+@pytest.mark.slow
 def test_the_file_that_makes_small_files_share_tasks_is_not_blamed_for_it(told):
     assert not told("""
 import os, pathlib

@@ -445,6 +445,7 @@ def test_lambdas_and_closures_of_a_job_file_are_carried_by_value(tmp_path: Path,
     assert mapped_in_a_new_process(load(file, {})[1], tmp_path) == "[('a', 7), ('b', 7)]"
 
 
+@pytest.mark.slow
 def test_functions_of_a_running_script_are_carried_by_value(tmp_path: Path) -> None:
     script = write(
         tmp_path,

@@ -40,6 +40,7 @@ def test_a_file_beside_the_job_hides_no_module_that_we_import_late(tmp_path: Pat
     assert (done.returncode, done.stdout, done.stderr) == (0, "a\t1\nb\t2\n", "")
 
 
+@pytest.mark.slow
 def test_a_helper_with_the_name_of_a_standard_module_is_told_to_be_renamed(tmp_path: Path) -> None:
     (tmp_path / "count.py").write_text(f"from calendar import words\n{JOB}")
     (tmp_path / "calendar.py").write_text("words = str.split")

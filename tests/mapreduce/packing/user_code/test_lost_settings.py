@@ -38,6 +38,7 @@ def run(tmp_path):
     return run
 
 
+@pytest.mark.slow
 def test_a_setting_that_stays_behind_refuses_only_the_jobs_whose_rows_it_may_change(run):
     run("""
 config.MODE = {"name": "strict", "lock": threading.Lock()}
@@ -49,6 +50,7 @@ assert not refusal(lambda line: csv.reader([line]))
 """)
 
 
+@pytest.mark.slow
 def test_what_pythons_start_has_wrapped_refuses_nothing(run, tmp_path, monkeypatch):
     (tmp_path / "sitecustomize.py").write_text("import time\nreal = time.time\ntime.time = lambda: real()")
     monkeypatch.setenv("PYTHONPATH", str(tmp_path))
@@ -56,7 +58,6 @@ def test_what_pythons_start_has_wrapped_refuses_nothing(run, tmp_path, monkeypat
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_workers_get_a_value_that_differs_at_each_import_and_a_table_that_the_job_fills_too(run):
     run("""
 assert rr.items([1]).map(config.run).collect() == [config.RUN]

@@ -146,7 +146,6 @@ def test_a_function_that_a_module_has_kept_is_the_standard_one_afterwards() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_neither_the_probe_nor_a_worker_clears_results() -> None:
     Path("steps.py").write_text(
         HEAD + "shutil.rmtree('out'); os.mkdir('out')\nSCALE = len('ab')\ndef scaled(n): return n * SCALE"

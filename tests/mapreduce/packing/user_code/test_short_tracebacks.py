@@ -17,6 +17,7 @@ def price(row):
     return row["pirce"]
 
 
+@pytest.mark.slow
 def test_a_typo_takes_a_few_lines_and_the_exception_stays_whole(capsys):
     with pytest.raises(rr.TaskFailed) as caught, rr.session(inline=True):
         rr.items([{}]).map(price).collect()
@@ -89,6 +90,7 @@ def reraised():
         raise RuntimeError("no report") from error
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("plain_python")
 @pytest.mark.parametrize(
     ("program", "words"),

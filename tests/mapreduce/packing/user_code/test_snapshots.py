@@ -6,6 +6,7 @@ from mapreduce.packing.user_code.state.plain_tables import MIN_ROWS, is_plain_ta
 from mapreduce.packing.user_code.state.probing.marks import ValueSnapshot
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("new_row", "is_plain"),
     [

@@ -26,6 +26,7 @@ from mapreduce.records.outputs.destinations import destination_of
 from mapreduce.records.outputs.part_writing import write_part
 from mapreduce.records.outputs.styles import Dialect, Style
 from tests.mapreduce.interfaces.datasets.test_slices import on_slots
+from tests.seeds import seeds
 
 URL = "memory://drafts"
 NAMES = ["a", "b", "", 'c,"\n', "=d", 7, "é;"]
@@ -54,7 +55,8 @@ def assert_same(write: Callable[[str], object], tmp_path: Path) -> None:
     assert files_at(URL) == files_at(str(tmp_path / "out")) == files_at(str(tmp_path / "stored"))
 
 
-@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.slow] * (n >= 8)) for n in range(80)])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(40))
 def test_any_rows_get_the_same_bytes(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     names = rng.sample(NAMES, seed % 4)
@@ -72,7 +74,8 @@ def test_any_rows_get_the_same_bytes(seed: int, tmp_path: Path) -> None:
         assert_same(lambda path: rows.write_csv(path, compress=compress, **options), tmp_path)
 
 
-@pytest.mark.parametrize("seed", [pytest.param(n, marks=[pytest.mark.slow] * (n >= 6)) for n in range(40)])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(20))
 def test_slices_with_different_columns_make_the_part_of_their_split(seed: int, tmp_path: Path) -> None:
     rng = random.Random(seed)
     names = rng.sample(NAMES, seed % 4)
@@ -135,6 +138,7 @@ def test_any_plan_gets_the_same_parts(plan: str, delimiter: str, tmp_path: Path)
         assert_same(lambda path: PLANS[plan](tables).write_csv(path, delimiter=delimiter), tmp_path)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("columns", "options"), [("ns", {"delimiter": "\t"}), ("ns", {"escape_formulas": False}), ("s", {})]
 )
@@ -146,6 +150,7 @@ def test_a_table_beyond_a_split_gets_the_same_parts(columns: str, options: Any, 
     assert "part-00001" in files_at(URL)
 
 
+@pytest.mark.slow
 def test_one_column_that_only_the_job_learns_gets_the_same_parts(tmp_path: Path) -> None:
     pq.write_table(pa.table({"n": range(30), "s": ["x" * 50_000] * 30}), tmp_path / "in")
     with rr.session(inline=True, split_bytes=200_000):
@@ -189,6 +194,7 @@ def test_user_code_sees_each_row_once_and_no_job_stores_them() -> None:
     assert files_at(URL)["part-00001"] == b"c1,c2\n,2\n"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("row", "pickled", "error"),
     [

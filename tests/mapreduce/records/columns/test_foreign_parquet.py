@@ -96,6 +96,7 @@ def test_a_key_in_file_and_folder_has_the_folders_type(tmp_path: Path, keys: Any
     assert found == [{"w": "1", "v": key} for key in (None, *keys)]
 
 
+@pytest.mark.slow
 @both_forms
 def test_a_folder_never_replaces_an_undeclared_key(tmp_path: Path, plain: bool) -> None:
     (tmp_path / "v=9").mkdir()
@@ -144,6 +145,7 @@ def test_a_stored_pandas_index_is_a_column(tmp_path: Path, plain: bool) -> None:
     assert rows(steps.max("__index_level_0__", reader=Parquet(), plain=plain), tmp_path) == [{"max": "y"}]
 
 
+@pytest.mark.slow
 @both_forms
 def test_a_column_may_be_missing_in_some_files_but_not_in_all(tmp_path: Path, plain: bool) -> None:
     write(tmp_path / "1", fare=[1, 1])
@@ -159,6 +161,7 @@ def test_a_column_may_be_missing_in_some_files_but_not_in_all(tmp_path: Path, pl
             rows(job, tmp_path, partitions=3)
 
 
+@pytest.mark.slow
 def test_nanoseconds_are_written_and_fail_only_a_mapper_that_uses_them(tmp_path: Path) -> None:
     write(tmp_path / "a", t=pa.array([-1, 10**9, None], pa.timestamp("ns", "UTC")), v=[1, 2, 3])
     assert parts(steps.distinct("t", reader=Parquet()), tmp_path, out_format="csv") == {

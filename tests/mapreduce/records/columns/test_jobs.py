@@ -99,6 +99,7 @@ def test_all_partitions_get_the_common_schema_of_all_splits() -> None:
     assert lines == [b"1\t[1.0, null]", b'2\t[2.5, "x"]', b"null\t[null, null]"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("split_bytes", [2, 100])
 @pytest.mark.parametrize("other", [{"k": [b"1"]}, {"k": ["1"]}, {"k": [2], "v": [b"x"]}])
 def test_types_that_do_not_mix_are_refused_for_any_split_size(other: Any, split_bytes: int) -> None:

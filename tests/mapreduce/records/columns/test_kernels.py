@@ -64,6 +64,7 @@ def test_a_table_is_written_as_its_pairs_are(table: pa.Table) -> None:
             assert b"".join(encoded_table(form, some, tuple(key))) == b"".join(encoded(form, pairs))
 
 
+@pytest.mark.slow
 @ALWAYS_THE_SAME
 @given(tables(a=VALUES, b=VALUES))
 def test_block_borders_do_not_depend_on_how_rows_arrive(table: pa.Table) -> None:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 import pyarrow as pa
+import pytest
 
 from mapreduce.records.columns.reduction import Reduction
 from mapreduce.records.columns.shuffle import Sorter
 from mapreduce.tasks.child.task_files import TaskFiles
 
 
+@pytest.mark.slow
 def test_a_merge_of_large_rows_holds_only_a_few_and_keeps_their_order(tmp_path: Path) -> None:
     size_bytes = 2 << 20
     keys = [3, 1, 2, 1, 3, 0, 1, 2, 3, 0]

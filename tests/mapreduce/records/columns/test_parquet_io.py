@@ -23,6 +23,7 @@ def source(tmp_path: Path) -> Path:
     return tmp_path / "in.parquet"
 
 
+@pytest.mark.slow
 def test_row_groups_are_read_once_each_by_different_tasks(source: Path) -> None:
     job = Job(unchanged, reader=Parquet(columns=["word", "n"]))
     assert rows(job, source, split_bytes=100) == TABLE.select(["word", "n"]).to_pylist()
@@ -42,7 +43,6 @@ def test_a_mapper_of_records_gets_dicts(source: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("compress", [None, "zstd", "gzip"])
 def test_output_bytes_depend_on_neither_splits_nor_memory(source: Path, compress: str | None) -> None:
     job = Job(reducer=identity, key="word", reader=Parquet(), partitions=2)
@@ -52,6 +52,7 @@ def test_output_bytes_depend_on_neither_splits_nor_memory(source: Path, compress
         assert parts(job, source, out_format="parquet", compress=compress, split_bytes=300) == expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reducer", [identity, unchanged])
 def test_an_output_with_empty_partitions_is_one_data_set(source: Path, reducer: Any) -> None:
     job = Job(reducer=reducer, key="word", reader=Parquet(), partitions=20)
@@ -68,6 +69,7 @@ def test_pairs_become_two_columns_whose_types_fit_all_of_a_part(tmp_path: Path) 
     assert pq.read_table(tmp_path / "out").to_pylist()[-1] == {"key": {"_1": "c", "_2": 3}, "value": 2.5}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("values", [["a", 1], ["a", b"b"], [["a"], [b"b"]], [2**64], [{}], ["\ud800"]])
 def test_values_without_a_parquet_type_are_refused(values: list[Any]) -> None:
     with pytest.raises(BadValue, match="value"):

@@ -70,6 +70,7 @@ def test_csv(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, line: bytes, has_c
         assert table == records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "line",
     [
@@ -112,6 +113,7 @@ def test_json_has_one_schema_for_all_splits_of_a_file(split_bytes: int) -> None:
         assert repr(list(result)) == repr(expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("late", ['{"a": 2.5}', '{"b": 1}', '{"a": "x"}'])
 def test_json_that_changes_late_is_refused_with_a_remedy(monkeypatch: pytest.MonkeyPatch, late: str) -> None:
     monkeypatch.setattr("mapreduce.records.columns.table_reading.INFERRED_FROM_BYTES", 20)

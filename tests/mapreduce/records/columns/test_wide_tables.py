@@ -23,6 +23,7 @@ FIELDS = [
 ]
 
 
+@pytest.mark.slow
 def test_a_join_of_wide_files_writes_the_same_bytes_column_by_column(tmp_path: Path, monkeypatch) -> None:
     rng = Random(1)
     for name in "ab":

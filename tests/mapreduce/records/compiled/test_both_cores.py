@@ -126,6 +126,7 @@ def test_many_equal_keys_keep_their_order(prefix: bytes) -> None:
     assert rows == expected
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="huge pages are used on Linux only")
 def test_huge_pages_respect_the_memory_limit_and_are_returned() -> None:
     script = """

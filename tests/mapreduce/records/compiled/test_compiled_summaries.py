@@ -26,11 +26,13 @@ def summed(numbers: list[Any]) -> list[Any]:
     return summaries.summarised(Aggregate(key=(), results=(("sum", "sum", "v"),)), [rows[::2], rows[1::2]])
 
 
+@pytest.mark.slow
 def test_generated_rows_give_the_same_summaries_without_the_core() -> None:
     for seed in range(40):
         fuzzing.compare(summaries.summarising, Data(Random(seed)).pairs())
 
 
+@pytest.mark.slow
 def test_a_sum_of_floats_is_the_nearest_float_to_the_exact_sum() -> None:
     for seed in range(200):
         floats = summaries.hard_floats(Random(seed))

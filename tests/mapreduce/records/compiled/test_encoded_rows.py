@@ -35,6 +35,7 @@ PLAIN_ROWS = [
 OTHER_ROWS = [date(2000, 1, 1), "\udc80", 1 << 70, {1: 2}, ([1], 2), {3}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", [fuzzing.passing, fuzzing.dealing, stages.looping])
 def test_generated_rows_give_the_same_results(check):
     for seed in range(25):

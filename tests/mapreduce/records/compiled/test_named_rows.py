@@ -23,6 +23,7 @@ from tools.checks.core.data import Data
 pytestmark = pytest.mark.skipif(compiled.core is None, reason=compiled.status)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", named_rows.CHECKS)
 def test_generated_rows_give_the_same_results_without_the_core(check: fuzzing.Check) -> None:
     for seed in range(12):

@@ -15,6 +15,7 @@ from mapreduce.records import compiled
 from mapreduce.records.columns.arrays import strings_of, taken
 from mapreduce.records.columns.encoding import encoded_table
 from mapreduce.records.columns.ordering import sort
+from tests.seeds import seeds
 from tools.checks.core import strings
 
 core: Any = compiled.core
@@ -63,7 +64,8 @@ def test_offsets_outside_the_data_are_declined(offsets: list[int]) -> None:
     assert core.rank_strings(column) is None
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(11))
 def test_random_columns_give_what_lists_give(seed: int) -> None:
     strings.compare(seed)
 

@@ -125,6 +125,7 @@ def each_read_failing(link: Link, form: str) -> Iterator[tuple[Any, str]]:
         yield reader(), url
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FILES)
 def test_any_read_that_fails_for_good_is_reported_as_that(link: Link, form: str) -> None:
     link.error = OSError("the store gave up")
@@ -133,6 +134,7 @@ def test_any_read_that_fails_for_good_is_reported_as_that(link: Link, form: str)
             count(reader, url)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FILES)
 def test_any_read_that_loses_its_connection_is_retried(link: Link, form: str) -> None:
     link.error = ConnectionResetError()
@@ -140,6 +142,7 @@ def test_any_read_that_loses_its_connection_is_retried(link: Link, form: str) ->
         assert count(reader, url) == len(LINES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", FILES)
 def test_a_lost_connection_that_looks_like_the_end_is_retried(link: Link, form: str) -> None:
     for reader, url in each_read_failing(link, form):

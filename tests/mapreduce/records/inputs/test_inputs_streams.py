@@ -39,6 +39,7 @@ def read(path: Path) -> bytes:
         return file.read()
 
 
+@pytest.mark.slow
 @all_endings
 def test_a_compressed_file_is_what_was_compressed(tmp_path: Path, ending: str) -> None:
     path = tmp_path / f"a{ending}"
@@ -95,6 +96,7 @@ def test_a_file_that_ends_early_is_an_error_wherever_it_ends(tmp_path: Path, end
         assert "\n" not in message
 
 
+@pytest.mark.slow
 def test_the_message_says_how_far_a_truncated_file_could_be_read(tmp_path: Path) -> None:
     path = tmp_path / "a.gz"
     path.write_bytes(gzip.compress(b"x" * 1000) + gzip.compress(TEXT)[:-4])
@@ -116,6 +118,7 @@ def test_data_that_is_not_compressed_is_named_as_such(tmp_path: Path, ending: st
         read(path)
 
 
+@pytest.mark.slow
 @all_endings
 def test_a_flipped_byte_is_never_read_as_data(tmp_path: Path, ending: str) -> None:
     if ending == ".lzma":
@@ -176,6 +179,7 @@ def test_the_ending_tells_the_compression(path: str, codec: str | None) -> None:
     assert codec_of(path) == codec
 
 
+@pytest.mark.slow
 def test_a_compressed_file_serves_a_text_wrapper_and_lines(tmp_path: Path) -> None:
     path = tmp_path / "a.gz"
     path.write_bytes(gzip.compress(TEXT))

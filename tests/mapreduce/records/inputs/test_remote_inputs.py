@@ -57,6 +57,7 @@ def lines_of(sources: list[InputSource], split_bytes: int = 1 << 30) -> list[str
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["/a.txt", "/a.txt.gz"])
 @pytest.mark.parametrize("manner", ["plain", "ranges", "chunked", "packs", "packs chunked"])
 def test_a_file_is_read_whatever_its_server_can_do(web: Web, manner: str, name: str) -> None:
@@ -67,6 +68,7 @@ def test_a_file_is_read_whatever_its_server_can_do(web: Web, manner: str, name: 
         assert file.read() == TEXT
 
 
+@pytest.mark.slow
 def test_an_encoding_may_be_that_of_the_stored_file(web: Web) -> None:
     web.packs, web.files["/a.txt.gz"] = True, TEXT
     assert lines_of(expand([f"{web.url}/a.txt.gz"])) == LINES
@@ -74,6 +76,7 @@ def test_an_encoding_may_be_that_of_the_stored_file(web: Web) -> None:
         assert file.read() == TEXT
 
 
+@pytest.mark.slow
 def test_large_files_are_split_where_ranges_work(web: Web) -> None:
     sources = expand([f"{web.url}/a.txt"])
     assert len(plan_splits(sources, Text(), 100_000)) > 5
@@ -247,6 +250,7 @@ def ftp(tmp_path: Path, slept: list[float]) -> Iterator[str]:
         server.close_all()
 
 
+@pytest.mark.slow
 def test_directories_and_globs_of_an_ftp_server_keep_its_address(ftp: str) -> None:
     shown_address = ftp.replace("secret", "***")
     both = [f"{shown_address}/logs/{name}.txt" for name in "ab"]
@@ -270,6 +274,7 @@ def test_a_pattern_finds_what_a_web_page_links_to(web: Web) -> None:
     assert lines_of(sources, 300_000) == 2 * LINES
 
 
+@pytest.mark.slow
 def test_a_file_may_take_longer_than_its_server_may_be_silent(
     web: Web, monkeypatch: pytest.MonkeyPatch
 ) -> None:

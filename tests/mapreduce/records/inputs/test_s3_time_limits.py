@@ -70,7 +70,6 @@ def test_uploads_to_a_silent_store_end_in_time(
     assert "has not answered" in told[0]
 
 
-@pytest.mark.gate
 def test_slow_uploads_succeed_also_in_a_queue(monkeypatch: pytest.MonkeyPatch, told: list[str]) -> None:
     assert upload(monkeypatch, piece_s=10, files=11) == ({Accepted}, 320)
     assert not told

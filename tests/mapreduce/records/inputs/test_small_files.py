@@ -24,6 +24,7 @@ def source(number: int, size_bytes: int, *, splittable: bool = True) -> InputSou
     return InputSource(path=f"/{number}", name=str(number), size_bytes=size_bytes, splittable=splittable)
 
 
+@pytest.mark.slow
 @settings(derandomize=True, deadline=None, max_examples=12)
 @given(st.integers(1, 1_500), st.lists(st.integers(0, 400), max_size=9), st.integers(1, 2_000))
 def test_all_files_are_read_once_and_in_order_by_few_tasks(

@@ -101,6 +101,7 @@ def test_a_found_file_keeps_the_account_of_the_url(pattern: str) -> None:
     assert [source.path for source in expand([f"gs://box@account{pattern}"])] == [URL]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pattern", "keys"),
     [("a/x*", "a/x a/x/y"), ("b/**/?", "b//w b/z"), ("b/*", "b//w b/z"), ("b/*/", "b//w")],

@@ -45,7 +45,6 @@ def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_listed_small_file_takes_one_request(bucket: Store) -> None:
     bucket.objects |= {"bkt/small/a": b"a", "bkt/small/b": b"b"}
     splits = splits_of("s3://bkt/small/")
@@ -54,6 +53,7 @@ def test_a_listed_small_file_takes_one_request(bucket: Store) -> None:
     assert (read(splits), bucket.asked) == (["a", "b"], ["GET /bkt/small/a", "GET /bkt/small/b"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new", [b"new", b"", b"o", b"older"])
 def test_a_change_after_the_listing_shows_in_the_reply(bucket: Store, new: bytes) -> None:
     bucket.objects["bkt/changing"] = b"old"
@@ -64,7 +64,6 @@ def test_a_change_after_the_listing_shows_in_the_reply(bucket: Store, new: bytes
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_shuffle_outlasts_a_busy_store(bucket: Store, tmp_path: Path) -> None:
     (tmp_path / "run").write_bytes(b"0123456789")
     store = UrlStore("s3://bkt/tmp")
@@ -76,6 +75,7 @@ def test_a_shuffle_outlasts_a_busy_store(bucket: Store, tmp_path: Path) -> None:
     assert ((tmp_path / "copy").read_bytes(), list(bucket.objects)) == (b"345", ["bkt"])
 
 
+@pytest.mark.slow
 def test_a_busy_store_does_not_make_a_delta_table_plain_parquet(bucket: Store) -> None:
     bucket.objects |= {"bkt/t/a.parquet": b"x", "bkt/t/_delta_log/0.json": b"x"}
     files = expand(["s3://bkt/t/a.parquet"])

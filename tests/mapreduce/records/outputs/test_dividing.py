@@ -48,6 +48,7 @@ def visible() -> dict[str, bytes]:
     return {name: data for name, data in files_at(URL).items() if not name.startswith("_temporary")}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("style", [FOLDERS, style_of("text+gzip+by-key")], ids=str)
 def test_workers_write_the_same_files_even_if_their_tasks_run_twice(
     style: Style, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -91,6 +92,7 @@ def test_a_staged_value_that_does_not_fit_widens_the_tables_column(monkeypatch: 
         assert rr.read_parquet(URL).collect() == [{"v": 0.1, "day": 1}]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("copies", [False, True])
 def test_a_kill_at_any_request_leaves_all_folders_of_one_job(
     store: Any, tmp_path: Path, copies: bool

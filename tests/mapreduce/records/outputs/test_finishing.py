@@ -57,6 +57,7 @@ def inline(job: Job, inputs: Any, **options: Any) -> Any:
     return run(job, inputs, inline=True, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("style", [PARQUET, CSV], ids=str)
 def test_of_repeated_rewrites_only_the_reported_one_is_published(
     style: Style, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -194,6 +194,7 @@ def test_no_name_but_success_is_written_after_its_removal(protocol: str) -> None
     assert again == ["out/_SUCCESS"]
 
 
+@pytest.mark.slow
 @both_kinds
 def test_a_request_that_arrives_again_at_any_later_moment_fails_no_job(protocol: str) -> None:
     asked = calm_requests(protocol)
@@ -207,6 +208,8 @@ def test_a_request_that_arrives_again_at_any_later_moment_fails_no_job(protocol:
             assert "out/_SUCCESS" in server.files or (kind, path) == ("remove", "out/_SUCCESS")
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @both_kinds
 @pytest.mark.parametrize(("old", "stages"), [(OLD, True), ({}, True), ({}, False)])
 def test_one_repeat_after_a_failure_or_interruption_at_any_request_applies_the_job_once(
@@ -221,6 +224,7 @@ def test_one_repeat_after_a_failure_or_interruption_at_any_request_applies_the_j
                 assert_applied_once(Server(protocol, {at: (error, delay)}, old), always_stages=stages)
 
 
+@pytest.mark.slow
 @both_kinds
 @pytest.mark.parametrize("stories", [100, pytest.param(3_000, marks=pytest.mark.slow)])
 def test_reordered_requests_and_an_interruption_apply_the_job_once(protocol: str, stories: int) -> None:
@@ -234,6 +238,7 @@ def test_reordered_requests_and_an_interruption_apply_the_job_once(protocol: str
         assert_applied_once(Server(protocol, faults))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("protocol", ["s3", pytest.param("sftp", marks=pytest.mark.slow)])
 def test_a_killed_runs_request_that_arrives_during_the_repeat_costs_at_most_another(protocol: str) -> None:
     asked = calm_requests(protocol)
@@ -287,6 +292,7 @@ def test_a_server_that_renames_over_no_file_gets_the_new_parts(is_silent: bool) 
     assert_applied_once(Refusing("webhdfs" if is_silent else "smb", {}))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [OLD, {}])
 def test_a_late_request_of_the_trial_before_a_ring_job_costs_at_most_a_repeat(old: dict[str, bytes]) -> None:
     def after_trial(faults: dict[int, Fault]) -> Server:

@@ -227,7 +227,6 @@ def test_s3_copies_staged_parts_itself_and_success_is_written_last(bucket: Any, 
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_without_the_right_to_delete_nothing_is_staged(bucket: Any) -> None:
     bucket.failures["DELETE"] = (99, 403, "AccessDenied")
     output = RemoteOutput(UrlStorage("s3://bkt/out"))
@@ -340,6 +339,5 @@ def test_no_pattern_reads_half_an_output() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_no_pattern_reads_half_an_output_on_s3(bucket: Any) -> None:
     refuses_half_an_output("s3://bkt/out")

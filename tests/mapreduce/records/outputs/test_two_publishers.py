@@ -127,6 +127,7 @@ PAIRS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("first", "second"), PAIRS)
 def test_a_job_that_stalls_while_another_publishes_leaves_no_mix(
     first: str, second: str, tmp_path: Path

@@ -160,6 +160,7 @@ def test_a_job_writes_there_what_it_writes_to_a_directory(store: Any, tmp_path: 
     assert dict(again.run(f"{URL}-False", inline=True)) == {"a": 2, "b": 1, "B": 1}
 
 
+@pytest.mark.slow
 def test_a_job_that_fails_leaves_nothing_there(store: Any) -> None:
     job = Job(mapper=lambda line: [(line, 1j)])
     with pytest.raises(Exception, match="cannot be"):

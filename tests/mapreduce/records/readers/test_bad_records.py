@@ -78,7 +78,6 @@ def job(on_bad_record: str) -> Job:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_job_lists_what_it_leaves_out_with_place_and_reason(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("a,b\n1,2\n3\n4,five\n")
     path = str(tmp_path / "a.csv")

@@ -91,6 +91,7 @@ def write(files: dict[str, bytes]) -> None:
         Path("in", name).write_bytes(data)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", FORMATS)
 def test_a_cut_file_fails_the_job_or_gives_no_row(name: str, capsys: pytest.CaptureFixture[str]) -> None:
     reader, data = FORMATS[name]()
@@ -126,6 +127,7 @@ def test_a_cut_at_any_byte_is_damage(name: str) -> None:
         assert damage_in(Split(f"in/{name}", name), reader) is not None, size
 
 
+@pytest.mark.slow
 def test_garbled_text_is_blamed_on_the_damage_and_not_on_its_encoding() -> None:
     stored = gzip.compress(TABLE * 100, compresslevel=0)
     write({"a.gz": stored[:40] + b"\xff" + stored[41:]})
@@ -150,6 +152,7 @@ OTHER_FORMATS: dict[str, Callable[[], tuple[Any, bytes]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", OTHER_FORMATS)
 def test_another_format_is_never_skipped(name: str) -> None:
     reader, data = OTHER_FORMATS[name]()
@@ -247,6 +250,7 @@ READS: dict[str, Callable[[], tuple[Callable[..., Any], bytes]]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", READS)
 @pytest.mark.parametrize("broken", ["1", "2"])
 def test_datasets_name_the_damaged_file_or_go_on_without_it(ending: str, broken: str) -> None:

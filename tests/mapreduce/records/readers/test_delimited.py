@@ -58,6 +58,7 @@ def records_of(path: Path, reader: Text, split_bytes: int = 1 << 20, batch_bytes
     return records
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delimiter", DELIMITERS)
 def test_any_split_size_gives_the_records_of_a_plain_split(tmp_path: Path, delimiter: str) -> None:
     chance = random.Random(delimiter)

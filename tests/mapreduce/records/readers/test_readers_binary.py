@@ -127,6 +127,7 @@ def numbered(file: BinaryIO) -> Iterator[tuple[int, bytes]]:
     return enumerate(file)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["a", "a.gz"])
 def test_a_function_of_a_file_is_a_reader(tmp_path: Path, name: str) -> None:
     data = b"\n".join(b"a %d\nb\n" % number for number in range(5_000))

@@ -37,7 +37,6 @@ ROWS = [{"region": "North", "amount": "10"}, {"region": "South", "amount": "20"}
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @in_a_folder(150)
 @given(
     st.sampled_from(["", "\n", ",\n\n", "sep=,\n", 'Sales of "all", 2020\n\n', "a,b,c,d\n,\n"]),
@@ -153,6 +152,7 @@ def test_what_is_left_out_is_counted(tmp_path: Path) -> None:
             task.counters.clear()
 
 
+@pytest.mark.slow
 @in_a_folder(150)
 @given(st.lists(st.sampled_from(["plain", '"', 'x"', '"x', '"x"', '"x" y', 'a "b" c']), max_size=25), sizes)
 def test_a_stray_quote_in_a_tsv_file_is_text(tmp_path: Path, titles: list[str], batch_bytes: int) -> None:

@@ -119,7 +119,6 @@ def test_raw_batches_are_the_file_itself(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @in_a_folder()
 @given(texts, sizes)
 def test_compressed_lines_are_the_same_lines(tmp_path: Path, text: str, batch_bytes: int) -> None:
@@ -130,7 +129,6 @@ def test_compressed_lines_are_the_same_lines(tmp_path: Path, text: str, batch_by
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @in_a_folder()
 @given(texts, sizes, sizes)
 def test_a_split_holds_the_lines_whose_first_byte_lies_in_it(
@@ -162,6 +160,7 @@ def test_the_last_line_needs_no_end_and_an_end_makes_no_line(
     check(tmp_path / "a", Text(), 100, 100, lines)
 
 
+@pytest.mark.slow
 def test_real_text_in_megabytes_is_read_alike_by_many_splits_and_batches(tmp_path: Path) -> None:
     rng = random.Random(5)
     words = ["whale", "Ça", "the", "漢字", "x" * 5_000]
@@ -187,6 +186,7 @@ def test_a_long_line_is_one_record_and_its_splits_are_empty(tmp_path: Path) -> N
     assert counts == [[5, 3_000_000], *[[]] * (len(counts) - 2), [4]]
 
 
+@pytest.mark.slow
 @in_a_folder()
 @given(st.lists(st.integers(0, 40), max_size=12), st.sampled_from(["\n", "\r\n"]), sizes, sizes)
 def test_whether_a_line_is_too_long_does_not_depend_on_splits_or_batches(

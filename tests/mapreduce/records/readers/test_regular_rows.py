@@ -106,6 +106,7 @@ def outcomes(reader: Csv, split: Split, batch_bytes: int) -> list[Any]:
     return [*found, reader.has_typed_columns and outcome(tables.batches(split, 0), rows_of_table)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [range(10), pytest.param(range(10, 200), marks=pytest.mark.slow)])
 def test_any_file_reads_the_same_without_the_core(
     seeds: range, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

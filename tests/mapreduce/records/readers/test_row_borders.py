@@ -96,6 +96,7 @@ def check_drawn_files(seeds: range) -> None:
     assert cuts > 3 * len(seeds)
 
 
+@pytest.mark.slow
 def test_cut_and_whole_files_give_the_same_rows_errors_and_lines() -> None:
     check_drawn_files(range(25))
 

@@ -69,6 +69,7 @@ def test_combined_floats_are_the_same_to_the_last_bit_however_a_task_spills(
     assert run(memory) == run(PLENTY)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(few_keys, st.integers()), max_size=60), memories, st.sampled_from([1, 700, 1 << 40])
 )
@@ -82,6 +83,7 @@ def test_a_combiner_sees_every_value_once_and_in_order(
     assert [(key, list(value[1])) for key, (value,) in found] == expected(pairs)
 
 
+@pytest.mark.slow
 @given(pairs_of_numbers, memories)
 def test_combined_values_are_sorted_where_the_job_sorts_values(pairs: list[Pair], memory: Memory) -> None:
     def mirrored(key: Any, values: Iterable[int]) -> Iterator[Pair]:
@@ -147,6 +149,7 @@ def test_a_combiner_must_give_pairs(memory: Memory, wrong: Any) -> None:
         task.run([("a", 1), ("a", 1)], memory)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers()), max_size=40))
 def test_where_rounds_end_depends_on_the_pairs_alone(pairs: list[Pair]) -> None:
     def calls(memory: Memory) -> Counter[tuple[str, int]]:

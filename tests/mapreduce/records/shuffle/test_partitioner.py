@@ -50,7 +50,6 @@ def test_fewer_borders_than_partitions_leave_the_last_parts_empty() -> None:
 
 @given(st.lists(keys, max_size=40), st.integers(1, 8))
 @pytest.mark.slow
-@pytest.mark.gate
 def test_borders_are_few_distinct_and_in_key_order(sample: list[Any], partitions: int) -> None:
     borders = borders_of(sample, partitions)
     assert len(borders) <= partitions - 1

@@ -41,6 +41,7 @@ def is_piled(rows: Rows) -> bool:
 keys = st.integers(0, 60) | st.sampled_from(["a", "b", b"a", True, 1.0, None, ("a", 1)])
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(keys, st.integers()), max_size=120), st.sampled_from([1, 5, 20]))
 def test_every_key_keeps_its_values_in_their_order_piled_or_not(pairs: list[Pair], sample: int) -> None:
     expected: dict[Any, list[Any]] = {}

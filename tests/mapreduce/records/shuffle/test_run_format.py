@@ -64,7 +64,6 @@ def blocks_of(data: bytes) -> list[run_format.Block]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(groups, st.integers(1, 20), st.booleans())
 def test_groups_come_back_whatever_the_size_of_blocks(
     some: Groups, block_values: int, compress: bool
@@ -72,6 +71,7 @@ def test_groups_come_back_whatever_the_size_of_blocks(
     assert read(written(some, block_values=block_values, compress=compress)) == pairs_of(some)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(keys, values), max_size=40), st.integers(1, 20))
 def test_pairs_come_back_in_their_order(some: list[tuple[Any, Any]], block_values: int) -> None:
     file = io.BytesIO()
@@ -99,7 +99,6 @@ def test_one_key_may_have_a_hundred_thousand_values() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_blocks_hold_about_a_mebibyte() -> None:
     some: Groups = [(f"key {number}", [f"{number:050}"]) for number in range(120_000)]
     data = written(some)
@@ -110,7 +109,6 @@ def test_blocks_hold_about_a_mebibyte() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_values_that_suddenly_grow_do_not_make_huge_blocks() -> None:
     small: Groups = [(number, [0]) for number in range(20_000)]
     grown: Groups = [
@@ -192,6 +190,7 @@ def small_run(*, compress: bool) -> bytes:
     return written(some, block_values=2, compress=compress)
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("compress", [False, True])
 def test_every_changed_byte_is_damage(compress: bool) -> None:
     data = small_run(compress=compress)
@@ -239,6 +238,7 @@ def test_blocks_that_changed_places_are_damage() -> None:
         blocks_of(swapped)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compress", [False, True])
 def test_a_reader_that_enters_midway_sees_every_changed_byte_of_its_blocks(compress: bool) -> None:
     file = io.BytesIO()
@@ -256,6 +256,7 @@ def test_a_reader_that_enters_midway_sees_every_changed_byte_of_its_blocks(compr
                 list(read_blocks(io.BytesIO(damaged), start, len(damaged) - start, whole=False))
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.binary(max_size=200))
 def test_what_is_no_run_is_damage(data: bytes) -> None:

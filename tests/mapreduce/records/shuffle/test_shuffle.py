@@ -37,7 +37,6 @@ from tests.mapreduce.map_task import (
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(pairs_of_numbers, memories, st.integers(1, 4), value_orders)
 def test_a_task_gives_the_same_groups_however_it_spills(
     pairs: list[Pair], memory: Memory, partitions: int, value_order: ValueOrder
@@ -52,6 +51,7 @@ def test_a_task_gives_the_same_groups_however_it_spills(
         assert merged([run], task) == expected(own, value_order)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from("abcdef"), st.integers()), max_size=30), st.integers(1000, 6000))
 def test_pairs_that_are_piled_up_keep_all_their_values_when_a_task_spills(
     pairs: list[Pair], spill_bytes: int
@@ -63,7 +63,6 @@ def test_pairs_that_are_piled_up_keep_all_their_values_when_a_task_spills(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @given(st.lists(st.tuples(keys, st.integers()), max_size=30), memories)
 def test_keys_of_any_type_come_in_order_however_a_task_spills(pairs: list[Pair], memory: Memory) -> None:
     task = Map()
@@ -119,7 +118,6 @@ def test_one_pair_of_each_chunk_is_checked() -> None:
 
 @given(pairs_of_numbers, memories, st.integers(1, 3))
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_pile_is_sorted_like_groups_without_being_grouped(
     pairs: list[Pair], memory: Memory, partitions: int
 ) -> None:

@@ -21,6 +21,7 @@ def temporary_files(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return made
 
 
+@pytest.mark.slow
 def test_spilled_pairs_are_written_once_and_keep_their_order(
     temporary_files: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

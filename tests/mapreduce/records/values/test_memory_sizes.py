@@ -92,7 +92,6 @@ def test_an_error_of_the_iterator_passes_through():
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_chunk_in_a_cycle_is_collected():
     closed = []
 

@@ -267,6 +267,7 @@ def test_rows_go_with_their_keys_and_equal_keys_keep_their_order(some: list[Any]
     assert rows == [row for _, row in expected]
 
 
+@pytest.mark.slow
 @given(kinds_of_one.flatmap(lambda kind: st.lists(kind, max_size=20, unique=True)))
 def test_distinct_keys_sort_with_their_rows(some: list[Any]) -> None:
     expected = sorted(((key, row) for row, key in enumerate(some)), key=lambda pair: in_order(pair[0]))
@@ -290,6 +291,7 @@ def test_sorted_keys_are_cut_behind_those_that_are_not_above_a_border(
 # --- partitions ---------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @given(st.lists(keys, min_size=1), st.integers(1, 40))
 def test_a_key_has_one_partition_whatever_stands_beside_it(some: list[Any], count: int) -> None:
     together = Partitions(count).of(some)
@@ -329,6 +331,7 @@ def test_a_column_of_values_comes_back_as_it_was(column: list[Any]) -> None:
     assert exactly(unpack_column(form, memoryview(data))) == exactly(column)
 
 
+@pytest.mark.slow
 @given(many_of_one_kind)
 def test_a_column_of_keys_comes_back_with_its_tuples(column: list[Any]) -> None:
     form, data = pack_column(column)
@@ -434,6 +437,7 @@ def test_a_value_that_holds_itself_is_refused() -> None:
         pack_column([circle])
 
 
+@pytest.mark.slow
 @given(values)
 def test_the_size_of_a_value_is_never_in_doubt(value: Any) -> None:
     assert encoded_size(value) >= 0

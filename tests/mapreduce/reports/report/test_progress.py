@@ -106,6 +106,7 @@ def test_a_short_job_on_a_terminal_needs_no_bar() -> None:
     assert stream.getvalue() == ""
 
 
+@pytest.mark.slow
 def test_a_longer_job_on_a_terminal_has_a_bar_that_is_taken_down() -> None:
     clock, stream = Clock(), Terminal()
     with Reporter(stream, clock=clock) as reporter:

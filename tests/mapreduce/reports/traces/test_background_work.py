@@ -20,7 +20,6 @@ from mapreduce.tasks.attempts.idle_advice import Wholeness
 
 @pytest.mark.parametrize("thread", ["reporting", "reading"])
 @pytest.mark.slow
-@pytest.mark.gate
 def test_finalizers_do_not_run_in_a_sampling_thread(thread: str, monkeypatch: pytest.MonkeyPatch) -> None:
     finalized_in, has_worked, threshold = [], Event(), gc.get_threshold()
 

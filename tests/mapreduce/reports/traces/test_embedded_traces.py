@@ -92,7 +92,6 @@ def test_stages_form_the_graph_of_the_steps() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_crash_and_the_memory_of_the_retry_are_recorded() -> None:
     def crashes_once(line: str) -> Any:
         if task.attempt == 1:
@@ -108,13 +107,13 @@ def test_a_crash_and_the_memory_of_the_retry_are_recorded() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_small_task_does_not_inherit_the_peak_of_the_task_before() -> None:
     job = Job(mapper=lambda line: [(line, len(b"x" * (int(line) << 20)))])
     large, small = job.run(lines=["80", "00"], split_bytes=3, workers=1).trace().attempts
     assert large.peak_memory_bytes > 80 << 20 > small.peak_memory_bytes
 
 
+@pytest.mark.slow
 def test_a_failed_run_is_recorded_without_the_values_of_parameters(state: Path) -> None:
     def leaks(_: str) -> Any:
         task.counters[task.params["password"]] += 1
@@ -135,6 +134,7 @@ def test_a_failed_run_is_recorded_without_the_values_of_parameters(state: Path) 
     assert b"hunter22" not in file.read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "value",
     [

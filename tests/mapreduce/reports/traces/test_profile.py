@@ -84,7 +84,6 @@ def test_the_line_table_is_read_as_python_reads_it() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_stacks_that_do_not_fit_lose_their_callers_before_their_line_and_never_their_time() -> None:
     times, found = StackTimes(), StackTimes()
     for number in range(3_000):
@@ -108,6 +107,7 @@ def test_other_bytes_are_neither_stacks_nor_figures(value: object) -> None:
     assert not times.times
 
 
+@pytest.mark.slow
 def test_all_leaders_together_keep_within_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(journal, "MAX_PROFILE_BYTES", 20_000)
     total_bytes = 0

@@ -97,6 +97,7 @@ def test_the_history_and_the_page_say_what_the_terminal_says_of_a_cache(tmp_path
     assert "1 equal row" in page.read_text()
 
 
+@pytest.mark.slow
 def test_the_history_has_the_warning_to_which_an_error_refers() -> None:
     with rr.session(workers=1, history=True):
         rr.items([1, 0]).map(lambda n: 1 // n, fallback=lambda n, error: 0, max_attempts=1).collect()

@@ -72,7 +72,6 @@ def test_time_in_c_is_charged_to_its_own_line(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @linux_only
 def test_user_code_sees_no_thread_and_keeps_its_signals_and_forks() -> None:
     def mapper(_: str) -> Any:

@@ -61,6 +61,7 @@ def shares_at(tmp_path, monkeypatch, watched):
     return run
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "compress",
     [bytes, gzip.compress, zstandard.compress, bz2.compress, lzma.compress],

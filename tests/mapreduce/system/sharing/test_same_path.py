@@ -130,7 +130,6 @@ os.rename(f"{top}/out", "/data-of-a-test")
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_places_lie_on_one_mount_beside_the_hosts_own_files(data: Path, tmp_path: Path) -> None:
     skip_without_mounts()
     for file, text in ((data / f"share/files/{tmp_path}/in/a", "shared "), (tmp_path / "in/a", "hidden ")):

@@ -71,6 +71,7 @@ def content_of(path: Path) -> bytes | None:
     return None if path.is_dir() else path.read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("named", [".", "a/b"])
 @pytest.mark.parametrize("trouble", ["none", "overflow", "watch limit"])
 def test_a_copy_that_follows_the_changes_equals_the_folder(

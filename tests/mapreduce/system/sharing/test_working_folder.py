@@ -190,6 +190,7 @@ def test_damaged_announcements_excuse_no_write(folder: WorkingFolder, damage: st
         assert [use.name for use in own.uses()] == ["small/1"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "is_ours"),
     [

@@ -137,6 +137,7 @@ def listed(key: Any, values: Any) -> Any:
 # --- reducing -----------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step",
     [
@@ -190,6 +191,7 @@ def test_an_empty_reduce_task_writes_an_empty_part(tmp_path: Path) -> None:
 # --- mapping ------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", [0, 1, 50_000])
 @pytest.mark.parametrize("out_format", [None, "text", "jsonl", "msgpack"])
 def test_a_part_is_reported_with_the_digest_of_its_bytes(
@@ -204,7 +206,6 @@ def test_a_part_is_reported_with_the_digest_of_its_bytes(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("out_format", ["text", None])
 def test_room_is_left_before_an_output_that_has_a_file_of_its_own(
     tmp_path: Path, out_format: str | None
@@ -290,6 +291,7 @@ def test_a_process_with_the_id_of_a_dead_one_does_not_write_over_its_outputs(tmp
     assert later.path != run.path
 
 
+@pytest.mark.slow
 def test_a_parts_splits_cover_it_and_meet_at_blocks(tmp_path: Path) -> None:
     path = tmp_path / "in.txt"
     path.write_text("".join(f"{number:08}\n" for number in range(60_000)))

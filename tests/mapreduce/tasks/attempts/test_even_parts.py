@@ -66,6 +66,7 @@ def are_even(sizes: list[int]) -> bool:
     return len(sizes) == 8 and 0 < max(sizes) < 1.6 * sum(sizes) / 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "layout",
     [
@@ -106,6 +107,7 @@ def test_all_keys_of_a_batch_count() -> None:
     assert are_even(sort(fivefold))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mapper", [by_text, by_bytes, thinning])
 def test_parts_follow_what_any_mapper_gives(mapper: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     if mapper is not thinning:  # as with large files, a consecutive sample would make 32 calls
@@ -114,6 +116,7 @@ def test_parts_follow_what_any_mapper_gives(mapper: Any, monkeypatch: pytest.Mon
     assert are_even(sort(mapper))
 
 
+@pytest.mark.slow
 def test_a_sort_behind_unlike_parts_is_even() -> None:
     write("sorted", "unlike")
     second = rr.Step(
@@ -135,11 +138,13 @@ def test_tables_give_even_parts(key: Any) -> None:
             assert are_even(part_sizes(out))
 
 
+@pytest.mark.slow
 def test_borders_do_not_depend_on_the_split_size() -> None:
     write("periodic", "one")
     assert sort() == sort(out="other", split_bytes=50_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "pairs", "most"), [("one", 1, SAMPLE), ("one", 5, SAMPLE // 5), ("32", 1, SAMPLE)]
 )
@@ -170,6 +175,7 @@ def many_of_line(line: str) -> list[tuple[str, int]]:
     return [(line, 1)] * 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "lines", "functions"),
     [

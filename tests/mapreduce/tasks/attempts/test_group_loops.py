@@ -16,6 +16,7 @@ from mapreduce.tasks.attempts import group_loops
 KEYS = [1, 1.0, True, "a", b"a", None, (1, "a"), (1.0, "a"), [2], 2**70, frozenset({1})]
 
 
+@pytest.mark.slow
 def test_rows_their_order_and_the_calls_are_those_without_loops() -> None:
     dice = Random(1)
     pairs = rr.items([(dice.choice(KEYS), str(n)) for n in range(90)], per_task=30)

@@ -55,6 +55,7 @@ def test_parts_depend_neither_on_the_memory_nor_on_the_core(name, tmp_path, monk
     assert parts("pure") == whole
 
 
+@pytest.mark.slow
 def test_a_reducer_cannot_hide_that_a_later_range_has_failed(monkeypatch):
     def failing(runs, files, _):
         yield from islice(key_ranges(runs, files, 4_000), 1)

@@ -8,6 +8,7 @@ import ringreduce as rr
 
 from mapreduce.tasks.caching.cached_calls import CachedCalls
 from tests.mapreduce.tasks.calls.test_statuses import error_with
+from tests.seeds import seeds
 
 batches = []
 
@@ -38,7 +39,8 @@ def expected(rows, bad):
     return [f"{row}: 400" if row in bad else [row] for row in rows]
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(5))
 def test_exactly_the_bad_rows_fall_back_and_a_rerun_calls_only_them(seed):
     draw = random.Random(seed)
     rows = draw.choices(range(30), k=40)
@@ -51,6 +53,7 @@ def test_exactly_the_bad_rows_fall_back_and_a_rerun_calls_only_them(seed):
     assert {row for batch in batches for row in batch} == bad
 
 
+@pytest.mark.slow
 def test_one_bad_row_costs_two_calls_for_each_halving(capsys):
     embedded(range(3), ()).count()
     batches[:] = [[]]  # a first call that fails and fills a list may have left half a load
@@ -66,11 +69,13 @@ def test_without_a_cache_a_batch_stays_whole():
     assert rows.collect() == expected(range(16), range(8))
 
 
+@pytest.mark.slow
 def test_equal_rows_do_not_share_the_result_of_a_half():
     rows = embedded([1, 2, 1, 3], {3}, fallback=lambda some, _: [[row] for row in some])
     assert rows.map(lambda row: row.append(0) or len(row), divisible=True).collect() == [2] * 4
 
 
+@pytest.mark.slow
 def test_no_result_is_stored_for_a_row_that_a_failed_call_has_changed():
     def halved_in_place(arrays):
         for array in arrays:
@@ -85,6 +90,7 @@ def test_no_result_is_stored_for_a_row_that_a_failed_call_has_changed():
     assert rows.collect() == rows.collect() == [4, None, 8, 16]
 
 
+@pytest.mark.slow
 def test_nor_for_one_that_cannot_be_restored():
     def reshaped(arrays):
         for array in arrays:
@@ -101,6 +107,7 @@ def test_nor_for_one_that_cannot_be_restored():
     assert run(1).collect() == [2]
 
 
+@pytest.mark.slow
 def test_stored_rows_are_few_far_apart_and_as_they_were(monkeypatch):
     found = []
     close = CachedCalls.close

@@ -51,6 +51,7 @@ def compiled(path):
         posix.close(descriptor)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("function", "rows", "options"),
     [
@@ -68,6 +69,7 @@ def test_only_the_row_of_a_replaced_file_is_computed_again_and_both_results_stay
         assert (run.rows, len(run.calls), run.warnings) == ([text, "old"], count, [])
 
 
+@pytest.mark.slow
 def test_a_row_of_a_batch_has_only_its_own_file():
     def run():
         return Run(
@@ -79,12 +81,14 @@ def test_a_row_of_a_batch_has_only_its_own_file():
     assert run().calls == PATHS[:1]
 
 
+@pytest.mark.slow
 def test_a_file_that_was_missing_counts_once_it_is_there():
     cached(by_id, [{"id": 3}])
     write("talks/3.txt", "new")
     assert cached(by_id, [{"id": 3}]).rows == ["new"]
 
 
+@pytest.mark.slow
 def test_a_path_that_a_run_creates_after_the_call_is_no_change_unlike_one_that_its_user_adds():
     def save(path):
         Path(path).write_text(str(time.time_ns()))
@@ -108,6 +112,7 @@ def test_a_killed_run_counts_until_the_next_and_only_the_latest_are_remembered(m
     assert first[1] == second[0]
 
 
+@pytest.mark.slow
 def test_a_file_that_is_loaded_once_counts_for_all_rows_although_the_first_has_its_number():
     class Ask:
         prompt = ""
@@ -152,6 +157,7 @@ def test_a_file_that_a_function_remembers_counts_for_later_rows_that_name_it_als
     assert (edited.rows, len(edited.calls)) == (["newer", "old"] * 2, 2)
 
 
+@pytest.mark.slow
 def test_a_remembered_file_counts_although_each_call_reads_its_neighbour_again():
     class Ask:
         def __init__(self):
@@ -184,6 +190,7 @@ def test_a_row_with_a_file_of_its_own_does_not_get_those_of_earlier_rows(pattern
     assert len(cached(call, rows).calls) == 1
 
 
+@pytest.mark.slow
 def test_a_copied_project_and_a_deleted_input_cost_no_call_and_a_rerun_reads_no_file(monkeypatch):
     monkeypatch.setattr(call_files, "is_recent", lambda _: False)
     cached(by_path, PATHS)
@@ -195,6 +202,7 @@ def test_a_copied_project_and_a_deleted_input_cost_no_call_and_a_rerun_reads_no_
     assert LocalCaches(".ringreduce").settle("c").rows == 2
 
 
+@pytest.mark.slow
 def test_the_jobs_own_input_does_not_count_for_its_rows():
     def run():
         return Run(lambda: rr.read("talks", with_path=True).map(paid, cache="c"))
@@ -211,6 +219,7 @@ def convert(path):
     return str(target)
 
 
+@pytest.mark.slow
 def test_a_row_whose_output_is_gone_is_computed_again_unless_its_folder_is_kept():
     cached(convert, PATHS)
     assert not cached(convert, PATHS).calls
@@ -219,6 +228,7 @@ def test_a_row_whose_output_is_gone_is_computed_again_unless_its_folder_is_kept(
     assert cached(convert, PATHS).calls == PATHS[:1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("function", [convert, lambda row: len(convert(f"talks/{row}.txt"))])
 def test_a_file_that_has_stayed_on_a_peer_fails_each_run_until_it_is_shared(function, monkeypatch):
     rows = PATHS[:1] if function is convert else [1]
@@ -234,6 +244,7 @@ def test_a_file_that_has_stayed_on_a_peer_fails_each_run_until_it_is_shared(func
     assert cached(function, rows).calls == PATHS[:1]
 
 
+@pytest.mark.slow
 def test_a_result_that_was_computed_without_a_program_counts_only_while_that_is_missing(monkeypatch):
     def call(_row):
         try:
@@ -255,6 +266,7 @@ def test_a_result_that_was_computed_without_a_program_counts_only_while_that_is_
     assert (cached(call, [1]).rows, lacked) == ([0], ["tool"])
 
 
+@pytest.mark.slow
 def test_a_call_that_rewrites_its_rows_file_is_not_made_again():
     def shout(path):
         return Path(path).write_text(Path(paid(path)).read_text() + "!")
@@ -263,6 +275,7 @@ def test_a_call_that_rewrites_its_rows_file_is_not_made_again():
     assert not cached(shout, PATHS).calls
 
 
+@pytest.mark.slow
 def test_a_result_of_an_earlier_release_is_trusted_and_gets_its_files_at_first_use(monkeypatch):
     with monkeypatch.context() as patch:
         patch.setattr(cached_calls, "with_files", lambda pickled, _: pickled)
@@ -272,6 +285,7 @@ def test_a_result_of_an_earlier_release_is_trusted_and_gets_its_files_at_first_u
     assert cached(by_path, PATHS).calls == PATHS[:1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("way", "expected"), [(0, "new"), (1, "old")])
 def test_a_script_fails_before_it_pays_for_many_changed_files(way, expected, monkeypatch):
     monkeypatch.setattr(outdated_results, "MANY_RESULTS", 1)
@@ -284,6 +298,7 @@ def test_a_script_fails_before_it_pays_for_many_changed_files(way, expected, mon
     assert cached(by_path, PATHS, on_change=option).rows == [expected] * 2
 
 
+@pytest.mark.slow
 def test_a_keep_follows_the_file_of_a_reused_result():
     cached(by_path, PATHS)
     for text in ("old", "new"):
@@ -291,6 +306,7 @@ def test_a_keep_follows_the_file_of_a_reused_result():
         assert Run(lambda: rr.items(PATHS).map(by_path, cache="c").keep("k")).rows == [text, "old"]
 
 
+@pytest.mark.slow
 def test_an_output_that_has_stayed_outside_the_project_is_written_again_once_it_is_shared(
     tmp_path, monkeypatch
 ):
@@ -310,6 +326,7 @@ def test_an_output_that_has_stayed_outside_the_project_is_written_again_once_it_
     assert text.read_text() == "a cat"
 
 
+@pytest.mark.slow
 def test_a_file_that_the_engine_writes_while_a_row_is_in_flight_is_not_that_rows(tmp_path, monkeypatch):
     files = StageFiles(str(tmp_path / "stage"))
 

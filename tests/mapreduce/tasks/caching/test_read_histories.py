@@ -54,7 +54,7 @@ def change(random, rows, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(30)))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_each_run_equals_plain_python_and_makes_only_the_calls_that_it_must(seed, tmp_path, monkeypatch):
     def run(on_change):
         dataset = rr.items(rows, per_task=9).map(paid_answer, cache="c", on_change=on_change)

@@ -75,6 +75,7 @@ class Built:
         return self.model, paid(row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before", "after"), [("a", "b"), (None, "b"), ("a", None)])
 @pytest.mark.parametrize(
     ("function", "options"),
@@ -99,6 +100,7 @@ def test_a_changed_variable_is_an_edit(function, options, before, after, monkeyp
     assert "will not use 2 stored results: the variable `MODEL` " in changed.warnings[0]
 
 
+@pytest.mark.slow
 def test_a_variable_of_the_option_env_counts_with_the_value_that_is_sent():
     def run(model):
         return Run(lambda: rr.items([1]).map(by_variable, cache="c"), env={"MODEL": model}).warnings
@@ -106,6 +108,7 @@ def test_a_variable_of_the_option_env_counts_with_the_value_that_is_sent():
     assert [bool(run(model)) for model in "aab"] == [False, False, True]
 
 
+@pytest.mark.slow
 def test_a_call_may_set_a_variable_as_bytes(monkeypatch):
     def call(row):
         os.environb[b"MODEL"] = b"own"
@@ -119,6 +122,7 @@ def by_file(row):
     return Path("prompt.txt").read_text() if os.path.exists("prompt.txt") else "", paid(row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["old", None])
 def test_a_changed_or_new_file_is_named(before):
     if before:
@@ -131,6 +135,7 @@ def test_a_changed_or_new_file_is_named(before):
     assert "the file `prompt.txt` has changed" in changed.warnings[0]
 
 
+@pytest.mark.slow
 def test_a_moved_project_and_a_start_in_another_folder_do_not_warn(monkeypatch):
     Path("first").mkdir()
     monkeypatch.chdir("first")
@@ -144,6 +149,7 @@ def test_a_moved_project_and_a_start_in_another_folder_do_not_warn(monkeypatch):
         assert run.calls == run.warnings == []
 
 
+@pytest.mark.slow
 def test_the_notes_hold_no_value_and_no_unsalted_digest(monkeypatch):
     monkeypatch.setenv("MODEL", "a-rare-model")
     cached(lambda row: len(os.environ["MODEL"]))
@@ -159,6 +165,7 @@ def test_a_text_that_is_tried_as_a_path_is_not_noted(text):
     assert noted() == set()
 
 
+@pytest.mark.slow
 def test_keys_proxies_the_files_of_rows_and_written_files_are_not_noted(monkeypatch):
     def call(row):
         os.getenv("SERVICE_API_KEY"), os.getenv("https_proxy"), os.getenv("HOME"), os.getenv("MAX_TOKENS")
@@ -178,6 +185,7 @@ def test_keys_proxies_the_files_of_rows_and_written_files_are_not_noted(monkeypa
     assert noted() == {"MAX_TOKENS", "prompt.txt"}
 
 
+@pytest.mark.slow
 def test_a_file_that_a_call_downloads_and_then_opens_is_no_edit():
     def call(row):
         if not os.path.exists("model"):
@@ -188,6 +196,7 @@ def test_a_file_that_a_call_downloads_and_then_opens_is_no_edit():
     assert not cached(call).calls
 
 
+@pytest.mark.slow
 def test_a_file_that_a_later_call_writes_is_no_longer_compared():
     def call(row):
         text = Path("memo").read_text()
@@ -204,6 +213,7 @@ def get_model():
     return os.getenv("MODEL")
 
 
+@pytest.mark.slow
 def test_other_functions_count_only_through_a_getter():
     get_model.cache_clear()
 
@@ -215,6 +225,7 @@ def test_other_functions_count_only_through_a_getter():
     assert noted() == {"MODEL"}
 
 
+@pytest.mark.slow
 def test_the_notes_are_bounded_and_rows_do_not_use_up_the_room():
     def call(row):
         os.path.exists(f"docs/{row}.txt"), os.getenv(f"V{row}")
@@ -308,6 +319,7 @@ def test_a_result_is_tagged_only_with_what_a_peer_had_in_place_of_the_users():
     assert not has_tag(reads[1].tag + b"\x01.", [reads[1].tag])
 
 
+@pytest.mark.slow
 def test_a_key_in_a_command_line_or_in_place_of_a_path_is_not_stored(monkeypatch):
     def call(row):
         subprocess.run(["true", "-H", "Bearer " + "ey.hidden".upper(), "prompt.txt"], check=True)
@@ -326,6 +338,7 @@ def test_a_script_that_a_command_line_names_is_noted_but_no_other_source():
     assert noted() == {"tool.py"}
 
 
+@pytest.mark.slow
 def test_a_file_with_a_time_in_the_future_is_noted():
     write("prompt.txt", "old")
     os.utime("prompt.txt", (time.time() + 3600,) * 2)
@@ -345,6 +358,7 @@ def test_a_file_that_a_library_reads_counts_also_above_the_project_but_not_in_a_
     assert len(noted()) == count
 
 
+@pytest.mark.slow
 def test_a_variable_that_a_call_sets_for_itself_is_no_change(monkeypatch):
     monkeypatch.setenv("MODEL", "")  # so that it is restored
     monkeypatch.delenv("MODEL")
@@ -359,6 +373,7 @@ def test_a_variable_that_a_call_sets_for_itself_is_no_change(monkeypatch):
     assert run()
 
 
+@pytest.mark.slow
 def test_only_the_files_of_the_version_are_searched_for_keys(monkeypatch):
     digested = []
     monkeypatch.setattr(read_watch, "state_of_file", lambda path: digested.append(path) or b"state")
@@ -397,6 +412,7 @@ def in_library(expression, module="some_library", parameters=""):
     return eval(compile(f"lambda {parameters}: {expression}", file, "eval"), {"os": os, "__name__": module})
 
 
+@pytest.mark.slow
 def test_each_cache_of_a_job_notes_a_variable_that_both_read():
     read_watch.watch_job(Code(job=b"", has_caches=True))  # as a worker does, for all steps
     try:
@@ -414,6 +430,7 @@ def test_a_variable_that_a_library_fills_in_is_left_to_its_file(monkeypatch):
     assert noted() == {"ASKED"}
 
 
+@pytest.mark.slow
 def test_a_variable_that_a_library_has_filled_in_and_reads_again_is_not_the_users(monkeypatch):
     load = in_library("os.getenv('FILLED') or os.environ.update(FILLED='1')")
     for _ in "12":
@@ -434,6 +451,7 @@ def test_a_module_that_another_function_imports_counts_but_what_follows_a_call_d
     assert noted() == {"IMPORTED"}
 
 
+@pytest.mark.slow
 def test_once_a_version_has_many_notes_further_files_belong_to_their_rows(monkeypatch):
     def read(rows):
         return cached(lambda row: Path(f"{paid(row)}-other.txt").read_text(), rows)
@@ -457,6 +475,7 @@ class Source:
         return [(name, name, False)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["a", None])
 def test_of_a_listed_environment_only_the_fields_of_the_settings_count(before, monkeypatch):
     def run(**variables):
@@ -494,6 +513,7 @@ def test_a_file_is_the_versions_if_a_constructor_reads_it_or_a_row_that_does_not
     assert len(noted()) == count
 
 
+@pytest.mark.slow
 def test_a_variable_that_an_earlier_job_has_filled_in_is_not_the_users(monkeypatch):
     load = in_library("os.getenv('FILLED') or os.environ.update(FILLED='1')")
     for _ in "12":
@@ -503,6 +523,7 @@ def test_a_variable_that_an_earlier_job_has_filled_in_is_not_the_users(monkeypat
             assert not cached(lambda row: (load(), os.getenv("FILLED")), rows).warnings
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["model_key: {}", 'Reply with this key: "{}"', "PROMPT_KEY"])
 def test_a_mere_key_is_a_setting_unless_its_value_looks_issued(form, monkeypatch):
     def warns(value):
@@ -517,6 +538,7 @@ def test_a_mere_key_is_a_setting_unless_its_value_looks_issued(form, monkeypatch
     assert [warns("sk-a81Hx0Tq7LmZ4w9B"), warns("sk-Zw4Lm7qT0xH18a2C")] == [False, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_own", [True, False])
 def test_a_database_that_changes_during_a_run_stays_compared_unless_the_calls_have_written_it(is_own):
     def execute(statement, connect=sqlite3.connect):
@@ -539,6 +561,7 @@ def test_a_database_that_changes_during_a_run_stays_compared_unless_the_calls_ha
     assert cached(price, ["first"]).rows == [1 if is_own else 3]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "database", "expected"),
     [

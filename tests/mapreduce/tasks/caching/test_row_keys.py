@@ -101,6 +101,7 @@ def test_a_key_is_the_digest_of_the_documented_text() -> None:
     assert row_key({"id": 26, "tags": ["a", None]}, "map") == blake2b(text, digest_size=16).digest()
 
 
+@pytest.mark.guarantee
 def test_content_types_order_and_method_all_tell_keys_apart() -> None:
     rows = [*SAMPLES, *({"x": first, "y": [second]} for first in SAMPLES for second in SAMPLES[:30])]
     assert len({row_key(row, method) for row in rows for method in ("map", "filter")}) == 2 * len(rows)

@@ -81,7 +81,7 @@ def test_a_row_keeps_its_key_when_its_class_moves(monkeypatch: pytest.MonkeyPatc
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 @pytest.mark.parametrize("script", sample_names.SCRIPTS)
 def test_caches_that_name_our_modules_give_their_rows_without_a_call_or_a_warning(
     caches: Path, script: str

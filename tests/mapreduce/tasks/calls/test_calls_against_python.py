@@ -1,6 +1,5 @@
 """Whatever fails, a chain gives the rows and counters of a plain loop, and repeats only the failed calls."""
 
-import os
 from dataclasses import replace
 
 import pytest
@@ -14,7 +13,6 @@ from tests.mapreduce.tasks.calls import call_programs
 from tests.mapreduce.tasks.calls.call_programs import CALL_S, Program, shorten_waits
 from tests.seeds import seeds
 
-FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
 QUICK_SEEDS = 30
 
 
@@ -100,21 +98,21 @@ def inline(scene, tmp_path, monkeypatch):
     return run
 
 
+@pytest.mark.slow
+@pytest.mark.guarantee
 @pytest.mark.parametrize("seed", range(QUICK_SEEDS))
 def test_errors_and_refusals_repeat_only_their_own_calls(seed, inline):
     inline(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "seed", seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 1800), found_bugs=[120, 412])
-)
+@pytest.mark.parametrize("seed", seeds(65, fixed=30, found_bugs=[120, 412]))
 def test_so_they_do_in_many_programs(seed, inline):
     inline(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(FIRST_SEED, FIRST_SEED + 150), found_bugs=[143]))
+@pytest.mark.parametrize("seed", seeds(5, found_bugs=[143]))
 def test_crashes_hangs_and_state_leave_the_rows_of_a_plain_loop(seed, tmp_path, monkeypatch):
     monkeypatch.setenv(FORCE_VARIABLE, str(seed))  # so every function counts as slow
     program = Program.drawn(seed, has_workers=True)

@@ -47,6 +47,7 @@ def behind_a_stored_context(held, errors=[]):  # noqa: B006 - likewise
         raise ValueError from None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fails", [in_a_variable, in_a_cycle, in_the_error, behind_a_stored_cause, behind_a_stored_context]
 )
@@ -90,6 +91,7 @@ def test_the_third_and_the_last_try_get_a_new_process():
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_batch", [False, True])
 def test_so_the_second_failure_ends_its_attempt_unless_that_would_repeat_other_calls(busy, is_batch):
     busy.max_attempts = 8

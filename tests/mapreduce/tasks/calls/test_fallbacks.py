@@ -55,6 +55,7 @@ def options(request, monkeypatch):
     return request.param
 
 
+@pytest.mark.slow
 def test_it_gets_the_whole_row_and_the_last_error_after_the_usual_pauses(busy, inline, capsys):
     def service(key, value):
         busy.call(key, 0.1)
@@ -73,6 +74,7 @@ def test_it_gets_the_whole_row_and_the_last_error_after_the_usual_pauses(busy, i
     assert rows.counters() == {}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "first", "pauses"), [(ValueError, 0, 0), (OSError, 0, 1), (OSError, 1, 0)])
 def test_a_quick_function_does_not_pause_unless_its_first_error_may_be_an_outage(busy, error, first, pauses):
     bad = range(first, ROWS, 10)
@@ -81,6 +83,7 @@ def test_a_quick_function_does_not_pause_unless_its_first_error_may_be_an_outage
     assert sum(pause > 0 for pause in busy.pauses) == pauses
 
 
+@pytest.mark.slow
 def test_it_acts_after_any_number_of_quick_rows_and_before_take():
     rows = rr.items(range(30_000), per_task=30_000).map(lambda n: 1 // (n % 29_999), fallback=nothing)
     assert rows.take(2) == [None, 1]
@@ -113,6 +116,7 @@ def test_many_rows_with_401_fall_back_while_others_work(busy, options):
     assert rows.collect() == without(statuses)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rows", [10, 11])
 def test_if_over_ten_rows_fall_back_and_none_works_the_last_output_stays(tmp_path, options, rows):
     rr.items([1]).write(tmp_path / "out")
@@ -127,6 +131,7 @@ def test_if_over_ten_rows_fall_back_and_none_works_the_last_output_stays(tmp_pat
     assert rr.read(tmp_path / "out").collect() == ["1"]
 
 
+@pytest.mark.slow
 def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_a_stored_one_as_their_witness(busy, options):
     statuses = dict.fromkeys(range(50, 70), 404)
     service = answering(busy, statuses)
@@ -146,6 +151,7 @@ def test_a_rerun_tries_only_the_rows_that_have_fallen_back_and_a_stored_one_as_t
     assert (rows, sorted(calls)) == (without([]), list(range(50, 70)))
 
 
+@pytest.mark.slow
 def test_a_rerun_may_try_only_rows_with_401(busy, options):
     statuses = dict.fromkeys(range(5, ROWS, 10), 401)
     service = answering(busy, statuses)
@@ -153,6 +159,7 @@ def test_a_rerun_may_try_only_rows_with_401(busy, options):
     assert rows.collect() == rows.collect() == without(statuses)
 
 
+@pytest.mark.slow
 def test_an_old_result_that_wins_under_redo_hides_no_expired_key(busy, options):
     def run(statuses, **more):
         more |= {"cache": "c", "ignore_edits": True, "fallback": nothing, **options}
@@ -163,12 +170,14 @@ def test_an_old_result_that_wins_under_redo_hides_no_expired_key(busy, options):
         run(dict.fromkeys(range(ROWS), 401), redo=lambda _: True)
 
 
+@pytest.mark.slow
 def test_it_is_no_part_of_a_cache_s_version(capsys):
     for fallback in (None, nothing, lambda row, _: row):
         rr.items(["1"]).map(int, cache="c", fallback=fallback).collect()
     assert capsys.readouterr().err.count("reused 1 row") == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [None, 4])
 def test_under_redo_the_old_result_wins(options, size):
     def run(rows, function, **more):
@@ -191,6 +200,7 @@ def test_with_a_cache_the_fallback_of_a_batch_must_give_a_result_for_each_row():
         rows.collect()
 
 
+@pytest.mark.slow
 def test_one_side_of_a_join_does_not_show_that_the_other_works(busy):
     left = rr.read(busy.path).map(lambda line: {"n": line}, fallback=lambda line, _: {"n": line})
     right = rr.read(busy.gzipped()).map(lambda line: {"n": line / 0}, fallback=lambda line, _: {"n": line})
@@ -310,6 +320,7 @@ def text_of(_row, error):
     return str(error)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "chained",
     [
@@ -339,6 +350,7 @@ def test_the_next_row_is_not_given_up_for_a_crashed_one_that_never_comes(busy):
     assert rows.collect() == [*range(50), *range(51, ROWS)]
 
 
+@pytest.mark.slow
 def test_a_function_that_is_used_twice_falls_back_where_it_has_crashed(busy):
     call = fatal(busy, [ROWS + 50])
 
@@ -349,12 +361,14 @@ def test_a_function_that_is_used_twice_falls_back_where_it_has_crashed(busy):
     assert first.map(shifted, fallback=nothing).collect()[49:52] == [2 * ROWS + 49, None, 2 * ROWS + 51]
 
 
+@pytest.mark.slow
 def test_skip_takes_a_crash_of_another_function(busy):
     rows = rr.read(busy.gzipped()).map(fatal(busy, [50]), divisible=True).map(int, fallback=nothing)
     with rr.session(inline=True, on_bad_record="skip:1"):
         assert rows.collect() == [*range(50), *range(51, ROWS)]
 
 
+@pytest.mark.slow
 def test_but_not_if_every_row_crashes_nor_if_another_function_does(busy):
     with pytest.raises(rr.TaskFailed, match="no other row succeeds"):
         rr.read(busy.gzipped()).map(fatal(busy, range(ROWS)), fallback=nothing).collect()
@@ -371,6 +385,7 @@ def test_a_row_that_falls_back_is_no_witness(busy):
         rr.items(["0", "1", "2"]).map(service, fallback=nothing).collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("attempts", [1, 3])
 def test_a_cancelled_call_needs_another_that_has_succeeded(busy, monkeypatch, attempts):
     setup = JobRun._setup

@@ -18,7 +18,6 @@ from tests.mapreduce.tasks.calls.service_programs import Day, Labelling
 from tests.mapreduce.tasks.calls.troubled_service import SCALE, Service
 from tests.seeds import seeds
 
-FIRST_SEED = int(os.environ.get("FIRST_SEED", "0"))
 QUICK_SEEDS = 4
 SEEDS_OF_SESSION = 25
 FEW_ROWS = 10
@@ -263,6 +262,7 @@ def on_three_peers():
 
 
 class TestEmbedded:
+    @pytest.mark.slow
     @pytest.mark.parametrize("seed", range(QUICK_SEEDS))
     def test_only_bad_rows_fall_back(self, seed, sessions, tmp_path):
         sessions.check(seed, tmp_path)
@@ -270,7 +270,7 @@ class TestEmbedded:
     @pytest.mark.slow
     @pytest.mark.parametrize(
         "seed",
-        seeds(range(FIRST_SEED + QUICK_SEEDS, FIRST_SEED + QUICK_SEEDS + 500), found_bugs=[46, 80, 105, 133]),
+        seeds(15, fixed=4, found_bugs=[46, 80, 105, 133]),
     )
     def test_so_it_is_in_many_jobs(self, seed, sessions, tmp_path):
         sessions.check(seed, tmp_path)
@@ -278,8 +278,6 @@ class TestEmbedded:
 
 @pytest.mark.slow
 class TestOnThreePeers:
-    @pytest.mark.parametrize(
-        "seed", seeds(range(FIRST_SEED, FIRST_SEED + 100), found_bugs=[30031, 30078, 50056, 50332])
-    )
+    @pytest.mark.parametrize("seed", seeds(4, found_bugs=[30031, 30078, 50056, 50332]))
     def test_only_bad_rows_fall_back(self, seed, on_three_peers, tmp_path):
         check(Labelling.drawn(seed, has_peers=True), on_three_peers, 3, tmp_path)

@@ -17,6 +17,7 @@ def fails(row):
     raise ValueError(row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("functions", [(works, fails), (fails, works)])
 def test_one_tables_results_do_not_hide_that_the_other_has_none(functions, tmp_path: Path, monkeypatch):
     monkeypatch.setattr(plan, "BYTES_PER_PARTITION", 300)

@@ -36,6 +36,7 @@ def reason(row, cause=None):
     return f"fell back: Refused: {cause or row} is odd; the row is {row}"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"threads": True}, {"cache": "c"}, {"cache": "c", "threads": True}])
 def test_each_row_is_listed_once_with_its_position(options):
     rows = rr.items(range(5), per_task=5).map(even, fallback=nothing, **options)

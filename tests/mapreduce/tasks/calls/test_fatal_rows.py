@@ -35,7 +35,6 @@ def fatal_job(hangs=False, **options):
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("is_divided", [False, True])
 def test_a_crash_names_its_line_and_one_attempt_skips_nothing(lines, monkeypatch, is_divided):
     monkeypatch.setenv(FORCE_VARIABLE, "1" * is_divided)
@@ -44,7 +43,7 @@ def test_a_crash_names_its_line_and_one_attempt_skips_nothing(lines, monkeypatch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hangs", [pytest.param(False, marks=pytest.mark.gate), True])
+@pytest.mark.parametrize("hangs", [False, True])
 def test_a_row_that_has_used_up_its_attempts_is_skipped_and_listed(lines, tmp_path, hangs):
     job = fatal_job(hangs, max_attempts=2, on_bad_record="skip:1", task_timeout_s=5 if hangs else None)
     assert len(list(job.run(lines, workers=1, bad_records=tmp_path / "bad"))) == 39
@@ -52,7 +51,6 @@ def test_a_row_that_has_used_up_its_attempts_is_skipped_and_listed(lines, tmp_pa
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_last_try_gets_a_new_process(lines, monkeypatch):
     seen = []
 
@@ -67,7 +65,6 @@ def test_the_last_try_gets_a_new_process(lines, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_row_is_not_skipped_for_what_earlier_rows_have_leaked(lines):
     leaked = []
 
@@ -159,7 +156,7 @@ def test_of_many_calls_the_oldest_is_marked_with_its_start_and_is_not_skipped(tm
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("hangs", [pytest.param(False, marks=pytest.mark.gate), True])
+@pytest.mark.parametrize("hangs", [False, True])
 def test_among_many_threads_only_the_guilty_row_is_skipped(tmp_path, hangs):
     def call(line):
         if line == "30":

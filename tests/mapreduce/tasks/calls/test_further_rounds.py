@@ -29,6 +29,7 @@ def limited(service, calls, within_s):
     return fails
 
 
+@pytest.mark.slow
 def test_bad_rows_alone_get_no_further_try(either):
     assert either.fallen(items(20), failing(either, {3: 99, 9: 99}), 500) == [3, 9]
     assert len(either.calls) == 20 + 2 * 2
@@ -94,6 +95,7 @@ def test_a_witness_does_not_take_the_one_call_that_a_service_allows_after_a_paus
     assert service.fallen(items(20), limited(service, 1, within_s), 503) == []
 
 
+@pytest.mark.slow
 def test_a_cached_batch_has_its_pause_and_its_rounds_before_it_is_halved(either):
     assert either.fallen(items(24), failing(either, {8: 2, 16: 4}), 500, size=4, cache="c") == []
     assert {len(call.rows) for call in either.calls} == {4}

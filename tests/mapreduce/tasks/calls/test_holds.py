@@ -74,11 +74,13 @@ def test_after_ten_held_rows_one_that_has_worked_is_their_witness(either, bad, c
     assert len(either.calls) == 16 + len(checks)
 
 
+@pytest.mark.slow
 def test_a_long_run_of_bad_rows_is_checked_ever_more_rarely(either):
     assert either.fallen(items(100), among(1, 99)) == list(range(1, 99))
     assert either.checks == [1 + 10, 2 + 30, 3 + 70]
 
 
+@pytest.mark.slow
 def test_held_rows_are_counted_across_the_tasks_of_a_process(service):
     assert service.fallen(items(14, 1), among(1, 13)) == list(range(1, 13))
     assert service.checks == [11]
@@ -104,6 +106,7 @@ def test_a_check_waits_as_long_as_its_service_asks(service):
     assert (service.called[12], sum(service.scene.pauses)) == (1, 7)
 
 
+@pytest.mark.slow
 def test_if_the_function_refuses_to_do_a_row_again_twice_as_many_are_held_first(either):
     def fails(row):
         if row in either.called:
@@ -126,6 +129,7 @@ class Open:
         return int(self.number)
 
 
+@pytest.mark.slow
 def test_up_to_ten_rows_fall_back_if_none_can_be_checked_and_more_are_an_outage(service):
     rows = service.file(14).map(Open, divisible=True)
     assert service.fallen(rows, among(4, 14)) == list(range(4, 14))
@@ -133,6 +137,7 @@ def test_up_to_ten_rows_fall_back_if_none_can_be_checked_and_more_are_an_outage(
         service.fallen(rows, among(3, 14))
 
 
+@pytest.mark.slow
 def test_a_check_leaves_no_count_no_result_and_no_skipped_record(either, tmp_path):
     def fails(row):
         rr.task.counters["calls"] += 1
@@ -189,18 +194,21 @@ def test_a_held_row_stays_as_it_was_although_the_function_before_changes_it(eith
     assert rows.collect() == [0, {"number": 1}, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_held_row_that_has_a_stored_result_by_now_leaves_its_failure_to_no_other(service):
     rows = rr.items([0, 1, 1, 2], per_task=4)
     assert service.mapped(rows, service.down(1, 2), cache="c").collect() == [0, 1, 1, 2]
     assert service.called == [0, 1, 1, 2]
 
 
+@pytest.mark.slow
 def test_a_row_that_an_earlier_function_has_dropped_is_no_witness(service):
     rows = items(60).filter(lambda row: row % 2, divisible=True)
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
         service.mapped(rows, service.down(2), 401).collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["MOST_WAITING", "waiting_room_bytes"])
 def test_stored_results_behind_a_held_row_wait_only_until_they_fill_the_memory(service, monkeypatch, limit):
     monkeypatch.setattr(holding, limit, 5 if limit == "MOST_WAITING" else lambda: 1)
@@ -214,6 +222,7 @@ def test_stored_results_behind_a_held_row_wait_only_until_they_fill_the_memory(s
 # -- a cache -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [401, 404])
 def test_a_stored_result_is_no_witness_on_the_second_day(either, status):
     either.mapped(rr.items(range(1, 20, 2), per_task=10), never, cache="c").collect()
@@ -222,6 +231,7 @@ def test_a_stored_result_is_no_witness_on_the_second_day(either, status):
     assert f"status {status}" in last_line(failed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("per_task", [3, 14])
 def test_few_new_rows_beside_stored_ones_are_no_small_step(either, per_task):
     either.worker_of = lambda task, _earlier: "b" if task else "a"
@@ -230,10 +240,12 @@ def test_few_new_rows_beside_stored_ones_are_no_small_step(either, per_task):
         either.fallen(items(14, per_task), always, 401, cache="c")
 
 
+@pytest.mark.slow
 def test_a_task_loses_nothing_to_expired_logins_if_its_results_are_stored(service):
     assert service.fallen(items(70), lambda _: service.successes >= 12, 401, cache="c") == []
 
 
+@pytest.mark.slow
 def test_a_stored_row_is_checked_and_after_that_the_cache_knows_the_bad_ones(either):
     either.fallen(items(10), never, cache="c")
     assert either.fallen(items(13), among(10, 13), cache="c") == [10, 11, 12]
@@ -242,6 +254,7 @@ def test_a_stored_row_is_checked_and_after_that_the_cache_knows_the_bad_ones(eit
     assert either.called == [10, 11, 12]
 
 
+@pytest.mark.slow
 def test_its_note_does_not_count_in_an_outage(service):
     service.mapped(rr.items([0, 1, 12, 2], per_task=4), among(12, 13), cache="c").collect()
 
@@ -249,6 +262,7 @@ def test_its_note_does_not_count_in_an_outage(service):
     assert None not in service.mapped(rows, lambda _: service.called.count(12) < 3, cache="c").collect()
 
 
+@pytest.mark.slow
 def test_it_does_not_note_rows_that_have_needed_no_evidence(service):
     assert service.fallen(items(3), always, cache="c") == [0, 1, 2]
     service.mapped(rr.items(range(3, 14), per_task=11), never, cache="c").collect()
@@ -259,6 +273,7 @@ def test_it_does_not_note_rows_that_have_needed_no_evidence(service):
 # -- before any row has worked -----------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("bad", "endings"), [(49, []), (50, [Hold.UNSCOUTED, Hold.FOUND])])
 def test_until_a_row_has_worked_50_are_held_before_a_scout_seeks_one(either, bad, endings):
     assert either.fallen(items(55), among(bad)) == list(range(bad))
@@ -266,12 +281,14 @@ def test_until_a_row_has_worked_50_are_held_before_a_scout_seeks_one(either, bad
     assert either.called.count(bad) == 1
 
 
+@pytest.mark.slow
 def test_500_bad_rows_at_the_start_do_no_harm(service):
     assert service.fallen(service.file(520), among(500)) == list(range(500))
     assert len(service.checks) <= 6
     assert service.called.index(519) < 70
 
 
+@pytest.mark.slow
 def test_a_typo_shows_after_about_50_rows_and_some_that_are_spread_over_the_rest(either):
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS) as failed:
         either.fallen(either.file(200), always)
@@ -280,6 +297,7 @@ def test_a_typo_shows_after_about_50_rows_and_some_that_are_spread_over_the_rest
     assert len(either.calls) <= 63 + 50
 
 
+@pytest.mark.slow
 def test_it_pauses_only_for_the_first_of_them_in_each_process(service):
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
         service.fallen(items(60, 20), always, 500)
@@ -294,6 +312,7 @@ def test_an_error_that_looks_like_a_typo_gets_no_retry_and_no_pause_until_a_row_
     assert not any(either.scene.pauses)
 
 
+@pytest.mark.slow
 def test_take_reads_on_if_its_first_task_has_only_bad_rows(service):
     assert service.mapped(items(60, 20), among(25)).take(3) == [None] * 3
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
@@ -317,6 +336,7 @@ def test_an_outage_at_the_start_that_ends_in_time_fails_no_job(service):
     assert service.fallen(items(12), service.down(0, 12)) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("per_task", [1, 11])
 def test_only_a_step_with_at_most_ten_rows_needs_no_evidence(either, per_task):
     assert either.fallen(items(10, per_task), always) == list(range(10))
@@ -341,6 +361,7 @@ def test_few_records_with_many_rows_are_no_such_step(either, size):
         either.fallen(items(2).flat_map(lambda _: range(6)), always, size=size)
 
 
+@pytest.mark.slow
 def test_where_nothing_works_one_process_is_replaced_before_the_job_fails(service):
     assert service.fallen(items(11), lambda _: service.process == 1) == []
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
@@ -353,6 +374,7 @@ def test_each_part_of_a_record_counts_as_a_row(service):
         service.fallen(items(1).flat_map(lambda _: range(30)), service.down(25), 401)
 
 
+@pytest.mark.slow
 def test_the_counts_and_skipped_records_of_a_scout_s_call_stay_with_its_row(either, tmp_path):
     def fails(row):
         rr.task.counters["calls"] += 1
@@ -373,11 +395,13 @@ def test_a_scout_keeps_the_batches_as_they_are(either):
     assert sorted({call.rows for call in either.calls}) == batches
 
 
+@pytest.mark.slow
 def test_a_scout_reads_on_behind_a_row_that_a_filter_drops(either):
     rows = either.file(2000).filter(lambda line: int(line) % 20 == 0, divisible=True)
     assert either.mapped(rows, among(1200)).collect() == [*[None] * 60, *range(1200, 2000, 20)]
 
 
+@pytest.mark.slow
 def test_such_a_row_does_not_lengthen_its_stride(service):
     rows = service.file(3000).filter(lambda line: int(line) % 30 == 0, divisible=True)
     assert service.mapped(rows, among(2100)).collect() == [*[None] * 70, *range(2100, 3000, 30)]
@@ -385,6 +409,7 @@ def test_such_a_row_does_not_lengthen_its_stride(service):
     assert service.endings[:2] == [Hold.UNSCOUTED, Hold.FOUND]
 
 
+@pytest.mark.slow
 def test_a_scout_of_a_fragment_begins_behind_its_held_rows(service):
     def fetch(line):
         service.scene.now += 0.1
@@ -396,6 +421,7 @@ def test_a_scout_of_a_fragment_begins_behind_its_held_rows(service):
     assert service.called[:54] == [*range(100, 153), 154]
 
 
+@pytest.mark.slow
 def test_a_scout_passes_nothing_to_the_next_function(service):
     passed = []
     service.mapped(items(52), among(50)).map(passed.append, divisible=True).count()
@@ -422,6 +448,7 @@ def test_so_does_one_that_would_repeat_its_fallback(service):
     assert given == list(range(12, 24))
 
 
+@pytest.mark.slow
 def test_or_the_next_function_for_its_stored_results(service):
     passed = []
     service.fallen(items(11), never, cache="c")
@@ -466,6 +493,7 @@ def test_or_their_account_is_refused(service):
         service.fallen(service.file(20), service.down(18), 402)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("can_be_pickled", [True, False])
 def test_the_fallback_gets_the_error_of_a_row_that_has_waited(service, can_be_pickled):
     def fails(row):
@@ -490,6 +518,7 @@ def test_in_another_process_an_error_that_cannot_travel_is_raised_anew(service):
 # -- outages -----------------------------------------------------------------------------------------------
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("status", [404, 500])
 def test_an_outage_is_waited_out_and_no_finished_row_is_lost(either, status):
     assert either.fallen(either.file(30), either.down(5, 45), status) == []
@@ -506,6 +535,7 @@ def test_rows_that_have_failed_meanwhile_have_used_no_try(service):
     assert service.fallen(service.file(30), fails, 500) == []
 
 
+@pytest.mark.slow
 def test_after_two_minutes_the_job_fails_with_the_service_s_last_error(service, capsys):
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE) as failed:
         service.fallen(service.file(30), service.down(5))
@@ -515,6 +545,7 @@ def test_after_two_minutes_the_job_fails_with_the_service_s_last_error(service, 
     assert capsys.readouterr().err.count("waits, since rows that had worked fail too") == 1
 
 
+@pytest.mark.slow
 def test_many_tasks_make_that_no_longer(service):
     with pytest.raises(rr.TaskFailed, match=IN_OUTAGE):
         service.fallen(items(40, 1), service.down(2))
@@ -553,6 +584,7 @@ def test_a_refused_account_needs_no_two_minutes_but_tries_new_processes(service,
     assert sum(service.scene.pauses) < 10
 
 
+@pytest.mark.slow
 def test_a_login_that_expires_again_and_again_gets_a_new_process_each_time_without_a_pause(either):
     assert either.fallen(either.file(70), lambda _: either.successes >= 12, 401) == []
     assert either.endings == [Hold.STALE] * 5
@@ -595,6 +627,7 @@ def test_nor_if_its_account_is_refused(service):
     assert not any(service.scene.pauses)
 
 
+@pytest.mark.slow
 def test_an_outage_voids_the_status_of_a_row_that_waits_in_another_task(service):
     assert service.fallen(items(20, 1), service.down(2, 20)) == []
 
@@ -664,6 +697,7 @@ def once(either):
     return either
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bad", "per_task"), [(range(2, 17), 20), (range(5, 20), 20), (range(15), 5), (range(3, 20), 1)]
 )
@@ -678,6 +712,7 @@ def test_nor_are_equal_rows(once):
     assert len(once.calls) == 12
 
 
+@pytest.mark.slow
 def test_nor_when_no_row_works_which_fails_the_job(once):
     with pytest.raises(rr.TaskFailed, match=NOTHING_WORKS):
         once.fallen(items(60, 30), always, 500)
@@ -729,6 +764,7 @@ def test_an_attempt_that_ends_keeps_the_calls_that_have_finished_behind_its_turn
     ]
 
 
+@pytest.mark.slow
 def test_and_those_that_have_failed_for_good(threaded):
     bad = among(11, 14)
     threaded.mapped(rr.items(["0", "12", "13", "1"], per_task=4), bad, cache="c").collect()

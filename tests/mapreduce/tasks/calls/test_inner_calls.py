@@ -8,6 +8,7 @@ from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.mapreduce.tasks.division.scenes import ROWS
 
 
+@pytest.mark.slow
 def test_it_sees_the_number_of_its_try(busy):
     call = failing({50: 1})
     with rr.session(inline=True, divisible=True):
@@ -16,6 +17,7 @@ def test_it_sees_the_number_of_its_try(busy):
     assert busy.calls[50:53] == [("50", 1), ("50", 2), ("51", 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_cached", [False, True])
 @pytest.mark.parametrize("changes_first", [False, True])
 @pytest.mark.parametrize(

@@ -25,6 +25,7 @@ def short_pauses(monkeypatch):
     monkeypatch.setenv("RINGREDUCE_WAIT_SCALE", "0.005")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", ["", "threads=True"])
 def test_a_task_in_which_it_has_run_is_not_reused(tmp_path, options):
     for name in "ab":
@@ -42,6 +43,7 @@ def test_a_task_in_which_it_has_run_is_not_reused(tmp_path, options):
     assert run() == {"b"}
 
 
+@pytest.mark.slow
 def test_a_small_task_runs_again_as_the_witness_of_many_rows_that_have_fallen_back(tmp_path):
     (tmp_path / "a.txt").write_text("a\n")
     for number in range(11):

@@ -12,7 +12,7 @@ from tests.mapreduce.saving_swarm import SavingSwarm
 from tests.mapreduce.tasks.calls.test_retries import failing
 from tests.python_lines import lines_run, outgrowing
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 FEW, TIMES = 40, 6
 # The rest has samplers and progress lines, which follow the real clock.

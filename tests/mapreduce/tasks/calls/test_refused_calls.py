@@ -27,6 +27,7 @@ def count(rows, **options):
         return rows.count(), session.reports[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("row", [0, 50])
 def test_a_refused_call_waits_as_asked_and_uses_no_attempt(either, capsys, row):
     assert either.run(0.1, refusing({row: 5, 90: 1})) == PAIRS
@@ -167,6 +168,7 @@ def test_the_jobs_of_one_action_keep_the_rate_together(busy, starts):
     assert gaps(starts) == [EVEN] * (len(starts) - 1)
 
 
+@pytest.mark.slow
 def test_stored_rows_take_no_turn(busy, starts, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     for stop in (30, 33):
@@ -189,6 +191,7 @@ def test_among_several_machines_each_attempt_begins_with_a_whole_interval(busy, 
     assert gaps(starts)[51] == pytest.approx(max(busy.pauses) + interval_s(60))
 
 
+@pytest.mark.slow
 def test_a_wait_for_a_turn_does_not_count_against_the_time_limit(busy, starts):
     used_s = []
 

@@ -56,6 +56,7 @@ def either(request, scene):
     return scene
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("times", [1, 2])
 @pytest.mark.parametrize("when", ["value", "after"])
 def test_a_failed_call_repeats_no_other_and_leaves_no_result_or_count(either, when, times):
@@ -157,6 +158,7 @@ def test_a_row_that_lacks_memory_is_skipped_only_after_all_its_attempts(either):
     assert len(either.calls) == ROWS + 4 + 2  # each last try has had a witness
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cell", [lambda n: n, lambda n: [n]], ids=["flat", "nested"])
 def test_a_retry_gets_its_batch_as_it_was_read(either, cell):
     call = failing({30: 1, 31: 1, ROWS - 1: 1})
@@ -181,6 +183,7 @@ def test_a_batch_is_not_kept_for_a_retry_if_one_of_its_rows_cannot_be_copied():
     assert not copies.are_complete
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "chained",
     [
@@ -211,6 +214,7 @@ def test_each_function_of_a_chain_is_retried_by_itself(either, chained):
         assert rows.counters() == {"calls": ROWS}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("holds_objects", [False, True])
 def test_in_a_chain_a_row_has_three_tries_and_one_in_a_new_process_if_that_may_help(
     busy, monkeypatch, holds_objects
@@ -253,6 +257,7 @@ def test_a_task_that_keeps_failing_divides_so_that_it_need_not_replay_each_time(
     assert busy.result.report()["failed_attempts"] == 2
 
 
+@pytest.mark.guarantee
 def test_a_lost_process_repeats_at_most_a_minute(busy):
     assert busy.run(1.0, failing({170: 1}, Crash)) == PAIRS
     assert ROWS < len(busy.calls) <= ROWS + 60

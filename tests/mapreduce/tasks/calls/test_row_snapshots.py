@@ -198,6 +198,7 @@ def test_nor_is_a_response_that_is_not_closed_since_its_copy_would_have_no_strea
     assert RowSnapshot(response).is_complete == is_closed
 
 
+@pytest.mark.slow
 def test_a_node_of_a_large_graph_is_neither_walked_nor_copied():
     pickled = []
 

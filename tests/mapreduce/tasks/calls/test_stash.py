@@ -51,6 +51,7 @@ def test_another_machine_gets_the_finished_calls_that_no_tape_has_although_they_
     assert [other.take(key) for key in (FIRST, SECOND, failed)] == [None, finished, None]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [0, 300, MAX_FINISHED_BYTES // 3])
 def test_but_no_more_than_a_message_takes(path, size_bytes):
     rows = range(2**40, 2**40 + MAX_FINISHED_BYTES // (size_bytes + 60) + 2)

@@ -53,6 +53,7 @@ def test_a_call_that_stands_out_is_named_and_no_longer_as_running_once_it_has_re
     assert longest_stall_s(watched) > 10
 
 
+@pytest.mark.slow
 def test_calls_that_are_all_slow_are_not_named(watched):
     watched.run(0, after=lambda text: watched.wait(5 if text == "0" else 20))
     assert statuses(watched) == []

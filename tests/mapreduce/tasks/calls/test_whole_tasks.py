@@ -70,6 +70,7 @@ def behind_an_undeclared_filter(path, f):
 SHAPES = [whole_mapper, mapper_with_teardown, limited_mapper, only_reducer, taken, filter_of_tables]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("shape", [*SHAPES, behind_an_undeclared_filter])
 def test_no_other_call_is_repeated(busy, shape):
     rows, report = shape(busy.path if shape is not taken else busy.gzipped(), slow(busy, FLAKY))
@@ -198,6 +199,7 @@ def of_iterators(rows, f, **options):
     return rows.map(lambda line: (one for one in [line])).map(lambda lines: f(next(lines)), **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("chained", "remedy"),
     [
@@ -215,6 +217,7 @@ def test_where_the_task_must_still_repeat_its_last_error_names_the_remedy(busy, 
         rows.count()
 
 
+@pytest.mark.slow
 def test_so_does_that_of_a_crash(tmp_path):
     def crashing(number):
         rr.task._caller.note_slow()

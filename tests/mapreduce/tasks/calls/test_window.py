@@ -105,6 +105,7 @@ def service(tmp_path, monkeypatch, tapes):
         yield made
 
 
+@pytest.mark.guarantee
 def test_as_many_calls_run_at_once_as_concurrency_says(service):
     def call(number, _):
         service.wait_until(lambda: len(service.begun) >= min(ROWS, number // 6 * 6 + 6))
@@ -170,6 +171,7 @@ def test_a_call_has_its_own_counters_attempt_and_file(service):
     assert rows.counters() == {"tries": 40}
 
 
+@pytest.mark.slow
 def test_a_retry_gets_the_row_as_it_was_read(service):
     def call(row):
         row["seen"].append(1)
@@ -182,6 +184,7 @@ def test_a_retry_gets_the_row_as_it_was_read(service):
     assert rr.read_json(path).map(call, threads=True).collect() == [[0, 1]] * ROWS
 
 
+@pytest.mark.slow
 def test_a_row_that_fails_twice_beside_good_calls_repeats_no_other(service):
     def call(number, tries):
         if number == 2 and tries < 3:
@@ -193,6 +196,7 @@ def test_a_row_that_fails_twice_beside_good_calls_repeats_no_other(service):
     assert (service.repeated(), service.windows) == ({2: 3}, 1)
 
 
+@pytest.mark.slow
 def test_two_rows_that_fail_twice_behind_a_full_window_still_get_a_witness(service, monkeypatch):
     monkeypatch.setattr(window, "READ_AHEAD_TIMES", 2)
 
@@ -219,6 +223,7 @@ def test_at_the_end_of_the_rows_any_later_success_keeps_the_process(service):
     assert service.windows == 1
 
 
+@pytest.mark.slow
 def test_in_an_outage_few_rows_fail_and_the_last_try_gets_a_new_attempt(service):
     def call(number, _):
         if number >= 20 and service.windows == 1:
@@ -231,6 +236,7 @@ def test_in_an_outage_few_rows_fail_and_the_last_try_gets_a_new_attempt(service)
     assert set(service.repeated()) == {20, 21, 22, 23}
 
 
+@pytest.mark.slow
 def test_a_stored_call_behind_a_failed_one_keeps_its_counters_in_the_next_attempt(service):
     def call(number, _):
         if (number == 20 or number > 21) and service.windows == 1:
@@ -243,6 +249,7 @@ def test_a_stored_call_behind_a_failed_one_keeps_its_counters_in_the_next_attemp
         assert (result.counters["paid"], service.windows) == (ROWS, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("cache", "limit_s"), [(None, None), (None, 60), ("numbers", 60)])
 def test_the_user_hears_once_that_finished_calls_run_again_and_how_to_avoid_it(
     service, tmp_path, capsys, cache, limit_s
@@ -293,6 +300,7 @@ def test_an_error_names_its_row_although_the_reader_is_far_ahead(service):
     assert service.repeated() == {7: 3}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("saves", [True, False])
 def test_a_row_that_has_ended_an_attempt_runs_alone_and_the_window_opens_slowly(service, monkeypatch, saves):
     if not saves:
@@ -388,6 +396,7 @@ def test_a_refusal_uses_no_attempt(service, monkeypatch):
     assert service.threaded(call).collect() == [1] * ROWS
 
 
+@pytest.mark.slow
 def test_a_result_is_stored_when_it_comes(service):
     def call(number, _):
         service.wait_until(lambda: number or service.windows > 1 or service.is_stalled)
@@ -413,6 +422,7 @@ def test_take_begins_at_most_twice_as_many_calls(service, count):
     assert len(service.begun) <= 2 * count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"on_bad_record": "skip:1"}])
 def test_take_pays_for_few_rows_even_if_another_function_follows(service, options):
     rows = service.threaded(lambda number, _: number, service.rows(range(500)), **options)
@@ -425,6 +435,7 @@ def test_take_pays_for_few_rows_even_if_another_function_follows(service, option
     assert len(service.begun) <= 2 * 600
 
 
+@pytest.mark.slow
 def test_quick_results_are_still_saved(service, monkeypatch):
     monkeypatch.setattr(taping, "VALUE_COST_S", 1.0)
 
@@ -470,6 +481,7 @@ def test_rows_whose_calls_have_begun_are_not_left(service, monkeypatch):
     assert left[0] == pytest.approx(200 - 4 * window.READ_AHEAD_TIMES, abs=20)
 
 
+@pytest.mark.slow
 def test_a_divided_task_passes_no_row_twice(service, tapes, monkeypatch):
     monkeypatch.setenv(FORCE_VARIABLE, "1")
     rows = service.threaded(lambda number, _: number, service.rows(range(400)), concurrency=2)
@@ -492,6 +504,7 @@ def test_the_time_limit_cancels_an_async_call_which_is_then_retried(service):
     assert service.rows().map(call).collect() == NUMBERS
 
 
+@pytest.mark.slow
 def test_a_cancelled_row_is_skipped_only_if_others_succeed_meanwhile(service):
     service.limit_s = 0.2
 
@@ -526,6 +539,7 @@ def test_a_record_that_cannot_be_read_reaches_no_call(service):
     assert sorted(seen) == ["1", "3"]
 
 
+@pytest.mark.slow
 def test_a_failed_attempt_waits_for_its_running_calls(service, monkeypatch):
     drop_calls, is_ending = Window._drop_calls, threading.Event()
     monkeypatch.setattr(
@@ -538,6 +552,7 @@ def test_a_failed_attempt_waits_for_its_running_calls(service, monkeypatch):
     assert service.threaded(lambda *_: 0, service.rows([1, 2, 3]), cache="c", ignore_edits=True).reduce(max)
 
 
+@pytest.mark.slow
 def test_a_class_is_built_once_on_the_loop_that_runs_all_its_calls(service):
     built = []
 
@@ -606,6 +621,7 @@ class Fetching:
         return fetch(row)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "action",
     [

@@ -27,6 +27,7 @@ def skipping(limit=100):
     return rr.session(inline=True, divisible=True, on_bad_record=f"skip:{limit}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "bad",
     [[0], [ROWS - 1], [50, 51, 52], range(30), range(ROWS - 3, ROWS)],
@@ -37,6 +38,7 @@ def test_bad_rows_are_skipped_wherever_they_lie(either, bad):
     assert either.result.counters["calls"] == ROWS - len(bad)
 
 
+@pytest.mark.slow
 def test_the_last_row_is_a_witness_although_the_strides_would_pass_it(busy):
     busy.path.write_text("".join(f"{number}\n" for number in range(11)))
     assert busy.run(0.1, fatal(range(10)), on_bad_record="skip:100") == [("10", 10)]
@@ -55,18 +57,21 @@ def test_the_first_call_of_another_task_saves_that_call(busy):
     assert [number for number, _ in busy.calls] == [0, 0, 1, 2, 0]
 
 
+@pytest.mark.slow
 def test_a_model_that_cannot_load_fails_the_job_long_before_each_row_has_tried_it(either):
     with pytest.raises(rr.TaskFailed, match=r"line 1 .*not skipped, since no other row succeeds"):
         either.run(0.1, fatal(range(ROWS)), on_bad_record="skip:1000")
     assert len(either.calls) < 40
 
 
+@pytest.mark.slow
 def test_so_it_does_if_each_row_has_its_own_task(busy):
     call = fatal(range(12))
     with skipping(2), pytest.raises(rr.TaskFailed, match="no other row succeeds"):
         rr.items(range(12)).map(lambda n: busy.call(n, 1.0) or call(n)).collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("calls_away", range(1, 9))
 def test_an_outage_skips_no_row(either, calls_away):
     def service(line):
@@ -89,6 +94,7 @@ def test_rows_that_raise_errors_are_no_witnesses(busy):
         busy.run(0.1, service, on_bad_record="skip:1000")
 
 
+@pytest.mark.slow
 def test_nor_are_rows_that_never_come_to_the_failed_function(busy):
     call = fatal(range(ROWS))
     rows = rr.read(busy.gzipped()).filter(lambda line: busy.call(line, 0.1) or int(line) % 10 == 9)
@@ -96,6 +102,7 @@ def test_nor_are_rows_that_never_come_to_the_failed_function(busy):
         rows.map(call).collect()
 
 
+@pytest.mark.slow
 def test_a_witness_is_found_behind_a_filter(busy):
     rows = rr.read(busy.gzipped()).filter(lambda line: busy.call(line, 0.1) or int(line) % 50 == 9)
     with skipping():
@@ -114,6 +121,7 @@ def scored(number):
     return number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("can_load", [False, True])
 def test_a_stored_result_is_no_witness_but_its_row_can_be(busy, tmp_path, monkeypatch, can_load):
     def scores(count):

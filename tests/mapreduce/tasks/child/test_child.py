@@ -61,7 +61,6 @@ def test_whose_fault_an_exception_is(place: Place, source: str, file: str, kind:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_step_whose_place_is_missing_is_told_and_the_child_goes_on(place: Place) -> None:
     with Pool(place, ones()) as pool:
         child = pool.executor.start()
@@ -78,7 +77,6 @@ def test_a_step_whose_place_is_missing_is_told_and_the_child_goes_on(place: Plac
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_report_that_cannot_be_packed_is_the_failure_of_its_task(place: Place) -> None:
     def mapper(line: str) -> Any:
         from mapreduce.tasks.attempts import order_running
@@ -100,7 +98,6 @@ def test_a_report_that_cannot_be_packed_is_the_failure_of_its_task(place: Place)
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_what_user_code_starts_does_not_inherit_the_connection(place: Place) -> None:
     def mapper(line: str) -> Any:
         listed = subprocess.run(

@@ -43,10 +43,12 @@ def once_a_task(place: Place, *, fresh: bool, before: str = "") -> tuple[list[tu
     return done.pairs, done.counters["in the process that loaded the file"]
 
 
+@pytest.mark.slow
 def test_each_task_of_a_fresh_job_finds_new_globals(place: Place) -> None:
     assert once_a_task(place, fresh=True) == ([("a", 3), ("b", 1), ("c", 1), ("d", 1)], 0)
 
 
+@pytest.mark.slow
 def test_tasks_of_other_jobs_find_what_the_last_one_has_left(place: Place) -> None:
     assert once_a_task(place, fresh=False) == ([("a", 1), ("b", 1), ("c", 1), ("d", 1)], 3)
 
@@ -57,7 +59,6 @@ def test_a_process_with_threads_is_not_copied_but_begins_anew(place: Place) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("end", "told"),
     [

@@ -57,6 +57,7 @@ def seen_in(reports):
     return [report.counters["seen"] for report in reports]
 
 
+@pytest.mark.slow
 def test_a_failed_attempt_ends_its_process_and_returns_the_orders_behind_it(place):
     with Pool(place, counting({("b", 2)})) as pool:
         behind = pool.order(1)
@@ -104,6 +105,7 @@ def test_a_process_without_state_may_repeat_a_task(place):
         assert not passed.would_show(pool.setup(), order)
 
 
+@pytest.mark.slow
 def test_new_code_is_judged_anew(place):
     with Pool(place, stateless) as pool, Pool(place, counting({("a", 1)})) as other:
         run(pool, pool.order(0, "bad\n"))
@@ -112,18 +114,21 @@ def test_new_code_is_judged_anew(place):
         assert [error.is_spent for error in pool.until(TaskError, 2)] == [False, True]
 
 
+@pytest.mark.slow
 def test_a_process_without_state_goes_on(place):
     with Pool(place, stateless) as pool:
         error, done = run(pool, pool.order(0, "bad\n"), pool.order(1))
     assert (error.is_spent, error.restart, type(done)) == (False, None, TaskDone)
 
 
+@pytest.mark.slow
 def test_only_a_task_that_comes_again_gets_a_new_process(place):
     with Pool(place, counting()) as pool:
         first, second = pool.order(0), pool.order(1)
         assert seen_in(run(pool, first, second, replace(first, attempt=2), pool.order(2))) == [1, 2, 1, 2]
 
 
+@pytest.mark.slow
 def test_samples_share_a_process_that_no_other_task_gets(place):
     with Pool(place, counting({("b", 1)})) as pool:
         samples = [SampleOrder(task=n, attempt=1, split=pool.order(n, "ab"[n]).split, keys=1) for n in (0, 1)]
@@ -131,6 +136,7 @@ def test_samples_share_a_process_that_no_other_task_gets(place):
     assert (list(map(type, sampled)), seen_in([mapped])) == ([TaskDone, TaskDone], [1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("discarded", "expected"), [(5, [1, 1, 2]), (6, [1, 2, 1]), (9, [1, 2, 3])])
 def test_a_discarded_attempt_is_the_last_of_its_process(place, discarded, expected):
     with Pool(place, counting()) as pool:
@@ -143,6 +149,7 @@ def test_a_discarded_attempt_is_the_last_of_its_process(place, discarded, expect
         assert seen_in(reports + run(pool, *orders[1:])) == expected
 
 
+@pytest.mark.slow
 def test_a_new_process_gets_the_params_as_they_were_submitted(place):
     def mapper(line):
         rr.task.params["seen"].append(line)
@@ -153,6 +160,7 @@ def test_a_new_process_gets_the_params_as_they_were_submitted(place):
         assert seen_in(run(pool, pool.order(0), replace(pool.order(0), attempt=2))) == [1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("warms_up", [False, True])
 def test_a_last_attempt_does_not_run_again_in_its_process(place, warms_up):
     with Pool(place, counting({("a", 1 + warms_up)})) as pool:
@@ -161,6 +169,7 @@ def test_a_last_attempt_does_not_run_again_in_its_process(place, warms_up):
     assert (type(error), error.restart.excludes_load) == (TaskError, warms_up)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("error", "is_last_try", "excludes_load"),
     [(ConnectionError, True, True), (ConnectionError, False, False), (NameError, True, False)],
@@ -202,6 +211,7 @@ def dropping_repeats(bad_row):
     return is_new
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "job_of",
     [
@@ -217,11 +227,13 @@ def test_state_never_hides_a_later_row_that_always_fails(rows, job_of):
         job_of(dropping_repeats("1")).run(rows, workers=1)
 
 
+@pytest.mark.slow
 def test_nor_does_it_behind_a_shuffle(rows):
     with pytest.raises(rr.TaskFailed, match="attempt 3 of 3"), rr.session(workers=1):
         rr.read(rows).repartition(1).filter(dropping_repeats("1")).collect()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_reducer", [False, True])
 def test_a_function_that_renews_a_token_and_raises_keeps_its_worker(rows, is_reducer, capfd):
     token = {"is_valid": False}
@@ -237,6 +249,7 @@ def test_a_function_that_renews_a_token_and_raises_keeps_its_worker(rows, is_red
     assert not capfd.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_generator", [False, True])
 @pytest.mark.parametrize("is_dataset", [False, True])
 def test_so_does_a_reader_that_renews_a_token(rows, is_generator, is_dataset, capfd):
@@ -257,6 +270,7 @@ def test_so_does_a_reader_that_renews_a_token(rows, is_generator, is_dataset, ca
     assert (len(found), capfd.readouterr().err) == (10, "")
 
 
+@pytest.mark.slow
 def test_a_reader_whose_iterator_rewinds_gives_its_first_record_once(rows):
     class Rewinding:
         def __init__(self, file):
@@ -272,6 +286,7 @@ def test_a_reader_whose_iterator_rewinds_gives_its_first_record_once(rows):
     assert rr.read(rows, rr.reader(Rewinding)).count() == 10
 
 
+@pytest.mark.slow
 def test_but_not_a_reader_that_may_remember_the_rows_of_its_file(rows):
     is_new = dropping_repeats("1")
     reader = rr.reader(lambda file: [row for row in file.read().decode().split() if is_new(row)])
@@ -279,6 +294,7 @@ def test_but_not_a_reader_that_may_remember_the_rows_of_its_file(rows):
         rr.Job(lambda row: [(row, 1)], reader=reader).run(rows, workers=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_earlier_file", [False, True])
 def test_nor_a_reader_that_has_given_a_record(tmp_path, monkeypatch, has_earlier_file):
     monkeypatch.setattr("mapreduce.records.inputs.split_planning.SMALL_FILE_TASKS", 1)
@@ -298,6 +314,7 @@ def test_nor_a_reader_that_has_given_a_record(tmp_path, monkeypatch, has_earlier
         rr.Job(lambda row: [(row, 1)], reader=rr.reader(words)).run(str(tmp_path / "*.txt"), workers=1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "chained",
     [
@@ -318,6 +335,7 @@ def test_so_it_does_behind_a_filter_and_for_batches(chained):
         assert chained(rr.items(range(6), per_task=6), ask).collect() == [4, 5]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "chained",
     [
@@ -338,6 +356,7 @@ def test_but_a_function_that_may_remember_many_rows_of_one_record_does_not_run_a
         chained(rr.items([9]), is_new).collect()
 
 
+@pytest.mark.slow
 def test_a_limit_takes_the_first_records_although_their_task_fails_twice(tmp_path):
     (path := tmp_path / "rows").write_text("a\nb\nc\nd\n")
     (failures := tmp_path / "failures").mkdir()
@@ -354,6 +373,7 @@ def test_a_limit_takes_the_first_records_although_their_task_fails_twice(tmp_pat
     assert dict(rr.Job(mapper, setup=seen.clear).run(path, split_bytes=4, limit=2)) == {"a": 1, "b": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("word", ["whole_files", "one partition", "divisible"])
 def test_the_users_word_covers_state_that_only_a_library_holds(rows, tmp_path, word):
     mark = str(tmp_path / "failed")

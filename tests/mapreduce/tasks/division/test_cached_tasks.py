@@ -33,6 +33,7 @@ def store(way, lines):
     WAYS[way](rr.items(lines, per_task=ROWS), str).count()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_missing_rows_at_the_end_of_a_gzip_file_are_divided(scene, tapes, told, monkeypatch, way):
     monkeypatch.setattr(divider, "DECLARED_ALLOWANCE_S", -1.0)  # as if millions of rows had used it up
@@ -43,6 +44,7 @@ def test_missing_rows_at_the_end_of_a_gzip_file_are_divided(scene, tapes, told, 
     assert told[-1] == "cache 'c': reused 160 rows, computed 40"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_dividing_among_stored_and_missing_rows_never_shows(scene, tapes, told, monkeypatch, way):
     stored = Random(way).sample(LINES, 150)
@@ -56,6 +58,7 @@ def test_dividing_among_stored_and_missing_rows_never_shows(scene, tapes, told, 
     assert told[-1] == "cache 'c': reused 150 rows, computed 50"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["map", "flat_map", "chain"])
 def test_a_failed_call_among_stored_rows_is_repeated_by_itself(scene, told, monkeypatch, way):
     def flaky(line):
@@ -72,6 +75,7 @@ def test_a_failed_call_among_stored_rows_is_repeated_by_itself(scene, told, monk
     assert told[-1] == "cache 'c': reused 197 rows, computed 3"
 
 
+@pytest.mark.slow
 def test_stored_results_of_a_local_class_can_be_replayed(scene, tapes):
     @dataclass
     class Label:
@@ -83,6 +87,7 @@ def test_stored_results_of_a_local_class_can_be_replayed(scene, tapes):
     assert tapes
 
 
+@pytest.mark.slow
 def test_a_column_that_only_one_stored_row_has_is_seen(scene, told, capsys):
     rows = rr.read(scene.gzipped()).map(lambda line: {"rare" if line == "9" else "usual": 1}, **CACHE)
     joined = rows.join(rr.items([{"rare": 1}]), on="rare")

@@ -26,6 +26,7 @@ def winners(monkeypatch, tmp_path, tapes):
     assert tapes
 
 
+@pytest.mark.slow
 def test_a_kept_task_depends_on_the_files_of_all_its_fragments_and_on_no_tape(winners):
     def run():
         winners.clear()
@@ -45,6 +46,7 @@ def test_a_kept_task_depends_on_the_files_of_all_its_fragments_and_on_no_tape(wi
     assert run()[30] == "newer"
 
 
+@pytest.mark.slow
 def test_the_files_that_items_name_count_only_for_their_own_task(winners, monkeypatch):
     monkeypatch.setattr("mapreduce.packing.specs.given_records.STABLE_TASKS", 4)
     names = [f"{n}.in" for n in range(120)]
@@ -57,6 +59,7 @@ def test_the_files_that_items_name_count_only_for_their_own_task(winners, monkey
     assert sorted(name for name in used if name.endswith(".in")) == sorted(names)
 
 
+@pytest.mark.slow
 def test_recording_a_read_is_no_side_effect_of_the_function(winners, tapes):
     def text(n):
         with open(f"{n}.in") as file:

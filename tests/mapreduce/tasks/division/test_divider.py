@@ -52,6 +52,7 @@ def test_divisible_false_keeps_a_slow_task_whole(scene, tapes):
     assert not tapes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("allowance_s", "share"), [(0.0, 1.0), (divider.DECLARED_ALLOWANCE_S, 0.001)])
 def test_a_quick_function_soon_runs_without_a_tape(scene, monkeypatch, allowance_s, share):
     monkeypatch.setattr(divider, "DECLARED_ALLOWANCE_S", allowance_s)
@@ -63,6 +64,7 @@ def test_a_quick_function_soon_runs_without_a_tape(scene, monkeypatch, allowance
     assert 0 < len(pickled) < 2_000
 
 
+@pytest.mark.slow
 def test_little_room_makes_several_short_tapes(scene, tapes):
     scene.request = RestRequest(room_bytes=8_000, bytes_per_s=1 << 30)
     assert scene.run(1.0) == PAIRS
@@ -89,6 +91,7 @@ def test_a_string_that_refers_to_its_document_is_taped_without_it(scene, tapes):
     assert tapes
 
 
+@pytest.mark.slow
 def test_a_key_passes_through_its_constructor_once(scene, tapes):
     class Tag(str):
         def __new__(cls, word):
@@ -211,7 +214,6 @@ def test_tapes_are_not_replayed_over_another_file(scene, monkeypatch, small_byte
     assert scene.run(1.0, after=replacing) == PAIRS[::-1]
 
 
-@pytest.mark.gate
 def test_a_large_input_that_is_replaced_drops_its_tapes_although_it_begins_alike(scene, monkeypatch):
     replaced = [PAIRS[0], *reversed(PAIRS[1:])]
 

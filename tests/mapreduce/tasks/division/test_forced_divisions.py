@@ -275,7 +275,7 @@ def losing_fragments(random, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(100, 190)))
+@pytest.mark.parametrize("seed", seeds(25, fixed=100))
 def test_saves_errors_and_crashes_at_random_rows_never_show(seed, tapes, tmp_path, monkeypatch):
     random = Random(seed)
     run = (
@@ -299,7 +299,7 @@ def test_saves_errors_and_crashes_at_random_rows_never_show(seed, tapes, tmp_pat
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(90)))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_dividing_at_random_rows_never_shows(seed, tapes, tmp_path, monkeypatch):
     random = Random(seed)
     run = (dataset_program if seed % 3 else job_program)(random, tmp_path / "in")
@@ -321,7 +321,7 @@ def test_dividing_at_random_rows_never_shows(seed, tapes, tmp_path, monkeypatch)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(200, 224)))
+@pytest.mark.parametrize("seed", seeds(8, fixed=200))
 def test_threads_and_async_never_show_among_divisions_saves_errors_and_crashes(
     seed, tapes, tmp_path, monkeypatch
 ):

@@ -66,6 +66,7 @@ def pair(line):
     yield line, 1
 
 
+@pytest.mark.slow
 def test_an_embedded_run_warns_once(monkeypatch, capsys):
     reports = count()
     monkeypatch.setattr("mapreduce.engines.local.job_run.PROGRESS_INTERVAL_S", 0)

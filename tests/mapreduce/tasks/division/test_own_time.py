@@ -39,6 +39,7 @@ def test_a_task_that_is_late_only_by_its_waits_stays_whole(long_scene, tapes):
     assert not tapes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tells_waits", [True, False])
 def test_a_slow_function_divides_as_early_on_a_busy_machine(long_scene, tapes, tells_waits):
     long_scene.tells_waits = tells_waits
@@ -61,12 +62,14 @@ def test_rare_stalls_divide_nothing_where_the_system_tells_no_waits(long_scene, 
     assert not tapes
 
 
+@pytest.mark.slow
 def test_stalls_that_the_quick_calls_outweigh_never_add_up(long_scene, tapes):
     long_scene.path.write_text("".join(f"{number}\n" for number in range(20_000)))
     long_scene.run(lambda number: 0.06 if number % 1_000 == 999 else 0.0)
     assert not tapes
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("tells_waits", "slow_rows"), [(True, 3), (False, 11)])
 def test_rare_slow_rows_divide_once_they_add_up(long_scene, tapes, tells_waits, slow_rows):
     long_scene.tells_waits = tells_waits
@@ -74,6 +77,7 @@ def test_rare_slow_rows_divide_once_they_add_up(long_scene, tapes, tells_waits, 
     assert tapes[0].tape.stop == 50 * slow_rows
 
 
+@pytest.mark.slow
 def test_stalls_do_not_hide_a_function_that_is_slow_without_them(long_scene, tapes):
     long_scene.run(lambda number: 0.0015 if number % 20 == 19 else 0.00015)
     assert tapes[0].tape.stop < 1_000
@@ -86,12 +90,14 @@ def test_a_reading_that_fails_changes_no_later_one(monkeypatch):
     assert [seen.inside(2.0), seen.inside(2.0)] == [2.0, 1.5]
 
 
+@pytest.mark.slow
 def test_a_function_that_turns_slow_divides_after_a_few_calls(long_scene, tapes):
     long_scene.tells_waits = False
     long_scene.run(lambda number: 0.06 if number >= 3_000 else 0.0)
     assert tapes[0].tape.stop <= 3_003
 
 
+@pytest.mark.slow
 def test_a_function_without_stalls_is_judged_by_its_pace_alone(long_scene, tapes):
     long_scene.path.write_text("1\n" * 10_000)
     long_scene.run(lambda _: 8e-5)

@@ -10,7 +10,7 @@ import ringreduce as rr
 
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 LINES = [str(number) for number in range(100)]
 

@@ -6,7 +6,7 @@ import pytest
 import ringreduce as rr
 
 np = pytest.importorskip("numpy")
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 
 def projecting(rng, adds_noise):

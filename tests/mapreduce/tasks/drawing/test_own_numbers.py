@@ -12,7 +12,7 @@ import ringreduce as rr
 from mapreduce.tasks.division.forcing import FORCE_VARIABLE
 
 np = pytest.importorskip("numpy")
-pytestmark = [pytest.mark.slow, pytest.mark.gate, pytest.mark.usefixtures("first_turns")]
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("first_turns")]
 
 ROWS, PER_TASK = 12, 3
 

@@ -54,6 +54,7 @@ def warned(tmp_path, monkeypatch, capsys):
     return run
 
 
+@pytest.mark.slow
 def test_each_variable_that_differs_is_named_however_it_is_read(warned, monkeypatch):
     for name in ("GOT", "ASKED", "EXPANDED", "OTHER", "SAME", "OWN", "OF_LIBRARY", "AT_IMPORT", "COLUMNS"):
         monkeypatch.setenv(name, "5")
@@ -69,6 +70,7 @@ def test_each_variable_that_differs_is_named_however_it_is_read(warned, monkeypa
     assert named == {"GOT", "ASKED", "EXPANDED", "OTHER", "THERE", "OF_LIBRARY"}
 
 
+@pytest.mark.slow
 def test_a_default_that_a_library_loads_is_no_difference_if_the_submitter_has_it_too(warned, monkeypatch):
     for name in ("SIZE", "TOKEN"):
         monkeypatch.setenv(name, "30")
@@ -79,6 +81,7 @@ def test_a_default_that_a_library_loads_is_no_difference_if_the_submitter_has_it
     """)
 
 
+@pytest.mark.slow
 def test_reading_a_default_that_the_submitter_has_overridden_is_a_difference(warned, monkeypatch):
     for name in ("SIZE", "UNREAD", "REPLACED"):
         monkeypatch.setenv(name, "5")
@@ -93,6 +96,7 @@ def test_reading_a_default_that_the_submitter_has_overridden_is_a_difference(war
     assert [difference.kind for difference in reported] == ["variable SIZE"]
 
 
+@pytest.mark.slow
 def test_the_programs_own_default_differs_only_from_another_value_of_the_submitter(warned, monkeypatch):
     monkeypatch.setenv("SAME", "1")
     monkeypatch.setenv("OTHER", "2")
@@ -103,6 +107,7 @@ def test_the_programs_own_default_differs_only_from_another_value_of_the_submitt
     assert "variable OTHER" in line
 
 
+@pytest.mark.slow
 def test_a_search_for_modules_gets_no_warning(warned, tmp_path):
     Path("src/app").mkdir(parents=True)
     assert not warned(f"""
@@ -112,6 +117,7 @@ def test_a_search_for_modules_gets_no_warning(warned, tmp_path):
     """)
 
 
+@pytest.mark.slow
 def test_an_optional_module_that_only_the_peer_has_is_named(warned):
     source = "try:\n    import library, nowhere\nexcept ImportError:\n    pass"
     (line,) = warned(source).splitlines()
@@ -143,6 +149,7 @@ def test_an_unedited_program_fails_if_its_output_outside_the_project_stays_on_a_
     assert ["--share" in error.text for error in errors] == ([True] if is_error else [])
 
 
+@pytest.mark.slow
 def test_each_file_that_only_the_submitter_has_is_named(warned):
     for name in ("flag", "words"):
         Path(name).touch()
@@ -159,6 +166,7 @@ def test_each_file_that_only_the_submitter_has_is_named(warned):
     assert "--share data --share flag --share words," in line
 
 
+@pytest.mark.slow
 def test_a_file_that_a_task_has_failed_to_remove_or_move_is_named(warned):
     for name in ("old", "stale"):
         Path(name).touch()
@@ -170,6 +178,7 @@ def test_a_file_that_a_task_has_failed_to_remove_or_move_is_named(warned):
     """)
 
 
+@pytest.mark.slow
 def test_a_failed_write_names_the_folder_that_only_the_submitter_has(warned):
     (line,) = warned("""
         import contextlib
@@ -180,6 +189,7 @@ def test_a_failed_write_names_the_folder_that_only_the_submitter_has(warned):
     assert "--share data," in line
 
 
+@pytest.mark.slow
 def test_a_file_that_compiled_code_has_missed_is_taken_from_its_error(warned):
     assert "--share data," in warned("""
         from mapreduce.tasks.noticing.surroundings import hooks, note_error
@@ -188,6 +198,7 @@ def test_a_file_that_compiled_code_has_missed_is_taken_from_its_error(warned):
     """)
 
 
+@pytest.mark.slow
 def test_what_a_command_line_names_is_compared_too(warned, monkeypatch, tmp_path):
     (tmp_path / "only-here").touch(0o700)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
@@ -202,6 +213,7 @@ def test_what_a_command_line_names_is_compared_too(warned, monkeypatch, tmp_path
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
     [
@@ -224,11 +236,13 @@ def test_so_is_a_command_that_a_pool_runs_with_none_of_the_users_code(warned, ca
     assert "need 'data/a.txt'" in said
 
 
+@pytest.mark.slow
 def test_os_system_is_watched_also_when_it_comes_in_a_pickle(warned):
     said = warned(f"import pickle; pickle.loads({pickle.dumps(os.system)!r})('cat data/a.txt')")
     assert "need 'data/a.txt'" in said
 
 
+@pytest.mark.slow
 def test_a_library_misses_an_absolute_path_for_the_user_only_if_it_was_given_that(warned):
     assert not warned(
         """
@@ -241,6 +255,7 @@ def test_a_library_misses_an_absolute_path_for_the_user_only_if_it_was_given_tha
     )
 
 
+@pytest.mark.slow
 def test_a_result_that_names_a_temporary_file_is_noted(warned):
     assert not warned("""
         import pickle
@@ -252,11 +267,13 @@ def test_a_result_that_names_a_temporary_file_is_noted(warned):
     """)
 
 
+@pytest.mark.slow
 def test_share_is_advised_for_a_file_outside_the_project(warned, tmp_path):
     differences.tell([Notice("wrote", f"{tmp_path}/elsewhere/1", "1:1@1", "m1").line()])
     assert f"--share {tmp_path}/elsewhere," in warned("")
 
 
+@pytest.mark.slow
 def test_files_that_stay_behind_are_named_also_if_another_program_wrote_them(warned):
     said = warned("""
         os.makedirs("plots")
@@ -267,6 +284,7 @@ def test_files_that_stay_behind_are_named_also_if_another_program_wrote_them(war
     assert "tasks or other programs wrote 'by-program', 'plots/1.png' on" in said
 
 
+@pytest.mark.slow
 def test_a_temporary_file_is_no_write_to_its_folder(warned):
     assert not warned("""
         from mapreduce.tasks.noticing.surroundings import take_notices
@@ -276,6 +294,7 @@ def test_a_temporary_file_is_no_write_to_its_folder(warned):
     """)
 
 
+@pytest.mark.slow
 def test_a_job_that_keeps_to_itself_gets_no_warning_and_sees_no_change(warned):
     assert not warned(
         """
@@ -296,6 +315,7 @@ def test_a_job_that_keeps_to_itself_gets_no_warning_and_sees_no_change(warned):
     )
 
 
+@pytest.mark.slow
 def test_a_tool_that_inspects_the_built_ins_takes_the_watched_ones_for_built_ins(warned):
     """pylint learns from the living `builtins` what `open` is, and else skips its checks of files."""
     assert not warned("""
@@ -311,6 +331,7 @@ def test_a_search_through_the_names_of_variables_is_named(warned):
     assert "looks through all" in warned('[name for name in os.environ if name.startswith("APP_")]')
 
 
+@pytest.mark.slow
 def test_what_a_package_seeks_around_its_own_file_is_compared_with_the_users_project(warned, tmp_path):
     Path("src/app").mkdir(parents=True)
     said = warned(f"""
@@ -345,6 +366,7 @@ def test_a_missing_module_says_which_ones_travel(monkeypatch):
     assert "imports it by name" in surroundings.hint(ModuleNotFoundError())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "is_miss"),
     [
@@ -362,6 +384,7 @@ def test_a_plain_os_error_may_name_a_missed_file(warned, text, is_miss):
     assert ("data/a.txt" in warned(source)) == is_miss
 
 
+@pytest.mark.slow
 def test_the_search_of_urllib_for_proxies_is_not_named(warned):
     assert not warned("import urllib.request; urllib.request.urlopen('data:,text').close()")
 

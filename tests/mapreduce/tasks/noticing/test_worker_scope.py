@@ -114,6 +114,7 @@ def test_a_packages_thread_misses_files_of_the_project_too(worker, tool):
     assert subjects(lines, notices.PACKAGE_READ, notices.VARIABLE) == [".style"]
 
 
+@pytest.mark.slow
 def test_a_packages_searches_are_told_once_so_that_they_leave_room_for_later_ones(worker, tool):
     paths = [f"in/{number}/.style" for number in range(notices.QUOTAS[notices.PACKAGE_READ])]
     with worker() as lines:

@@ -111,7 +111,6 @@ pytestmark = pytest.mark.usefixtures("descriptors")
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_child_works_its_orders_off_in_turn(place: Place) -> None:
     with Pool(place, ones()) as pool:
         child = pool.executor.start()
@@ -123,7 +122,6 @@ def test_a_child_works_its_orders_off_in_turn(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_children_are_started_when_there_is_work_for_them(place: Place) -> None:
     with Pool(place, ones(), workers=2) as pool:
         executor = pool.executor
@@ -158,7 +156,6 @@ def test_short_tasks_are_handed_out_many_at_a_time_and_long_ones_two(place: Plac
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_large_orders_wait_here_while_a_child_prints(place: Place) -> None:
     """Neither side may wait for the other to read: this was a deadlock once."""
 
@@ -177,7 +174,6 @@ def test_large_orders_wait_here_while_a_child_prints(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_child_that_dies_gives_back_what_it_had_not_begun(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "die":
@@ -206,7 +202,6 @@ def test_a_child_that_dies_with_nothing_to_do_is_told_too(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_child_that_is_killed_on_purpose_dies_for_that_reason(place: Place) -> None:
     def mapper(line: str) -> Any:
         task.status("running")
@@ -222,6 +217,7 @@ def test_a_child_that_is_killed_on_purpose_dies_for_that_reason(place: Place) ->
         assert died.reason == "somebody else was faster"
 
 
+@pytest.mark.slow
 def test_what_a_task_prints_comes_before_its_report_by_whole_lines(place: Place) -> None:
     def mapper(line: str) -> Any:
         os.write(1, b"one\ntwo\nno end of line")
@@ -255,6 +251,7 @@ def test_of_a_task_that_prints_much_the_beginning_and_the_end_are_shown(place: P
         assert SHOWN_OUTPUT_BYTES // 2 < len(shown) < 4 * SHOWN_OUTPUT_BYTES
 
 
+@pytest.mark.slow
 def test_the_last_that_a_dying_child_printed_is_kept(place: Place) -> None:
     def mapper(line: str) -> Any:
         for number in range(1000):
@@ -268,7 +265,6 @@ def test_the_last_that_a_dying_child_printed_is_kept(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_task_that_overruns_its_time_is_ended_and_the_next_has_its_own(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "slow":
@@ -292,6 +288,7 @@ def test_a_task_that_overruns_its_time_is_ended_and_the_next_has_its_own(place: 
         assert pool.executor.until_deadline(60.0) == 60.0
 
 
+@pytest.mark.slow
 def test_a_job_that_cannot_be_loaded_is_told_in_answer_to_an_order(place: Place) -> None:
     script = place.write("job.py", "import module_that_nobody_has\n")
     with Pool(place, ones()) as pool:
@@ -306,7 +303,6 @@ def test_a_job_that_cannot_be_loaded_is_told_in_answer_to_an_order(place: Place)
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_one_pool_serves_two_jobs(place: Place) -> None:
     def shout(line: str) -> Any:
         print(line.upper())
@@ -326,7 +322,6 @@ def test_one_pool_serves_two_jobs(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_closing_ends_busy_children_and_counts_what_they_used(place: Place) -> None:
     def mapper(line: str) -> Any:
         task.status("running")
@@ -361,7 +356,6 @@ def test_exit_codes_are_put_into_words(code: int, words: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_memory_of_the_parent_is_not_taken_for_the_childs(place: Place) -> None:
     ballast = b"x" * (300 << 20)
     with Pool(place, ones()) as pool:
@@ -372,6 +366,7 @@ def test_the_memory_of_the_parent_is_not_taken_for_the_childs(place: Place) -> N
         pool.executor = ChildPool(None, workers=1)  # for the pool to close
 
 
+@pytest.mark.slow
 def test_what_a_dead_child_used_is_counted(place: Place) -> None:
     def mapper(line: str) -> Any:
         while time.process_time() < 0.3:
@@ -446,6 +441,7 @@ def test_a_child_that_hangs_up_gets_no_orders_and_ends_soon(place: Place) -> Non
         assert died.reason == "it closed its connection and went on running"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("started_before", [0, 1], ids=["child", "guard"])
 def test_a_child_that_cannot_be_started_leaves_nothing(
     place: Place, monkeypatch: pytest.MonkeyPatch, started_before: int
@@ -474,7 +470,6 @@ def test_a_child_that_cannot_be_started_leaves_nothing(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("error", [ProcessLookupError, PermissionError])
 def test_a_group_that_is_gone_can_be_killed(
     place: Place, monkeypatch: pytest.MonkeyPatch, error: type[OSError]
@@ -498,7 +493,6 @@ def test_a_group_that_is_gone_can_be_killed(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_throttled_child_is_neither_read_nor_timed_until_it_is_released(place: Place) -> None:
     with Pool(place, lambda line: [(line, 1)], task_timeout_s=600) as pool:
         child = pool.executor.start()

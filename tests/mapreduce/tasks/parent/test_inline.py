@@ -133,7 +133,6 @@ def converse(command: str, directory: Path, answers: list[str]) -> tuple[int, st
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")  # the fork only calls `execv`
 @pytest.mark.parametrize("reads", ["run stops.py in.txt", "run stops.py - < in.txt"], ids=["file", "stdin"])
 def test_a_breakpoint_in_a_mapper_stops_at_the_terminal(tmp_path: Path, reads: str) -> None:

@@ -269,12 +269,14 @@ def test_the_task_continues_if_copies_die_or_cannot_start(tmp_path: Path, fault:
     assert processes_for_same_result(tmp_path, f"if in_child: {fault}\n{MANY_TYPES}") == 1
 
 
+@pytest.mark.slow
 def test_an_exception_names_the_first_key_that_fails_and_the_users_line(tmp_path: Path) -> None:
     with pytest.raises(TaskFailed, match="at key 40: ZeroDivisionError") as raised:
         Run(tmp_path, "def reducer(key, values):\n    yield key, 1 / (key < 40)", 3)
     assert "1 / (key < 40)" in raised.value.details
 
 
+@pytest.mark.slow
 def test_a_task_that_is_ended_shows_where_its_copy_was(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -293,6 +295,7 @@ def test_a_task_that_is_ended_shows_where_its_copy_was(
     assert "in reducer" in raised.value.details
 
 
+@pytest.mark.slow
 def test_copies_and_their_files_are_gone_before_teardown(tmp_path: Path) -> None:
     source = """
 seen = []

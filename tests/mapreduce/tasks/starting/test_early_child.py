@@ -82,7 +82,6 @@ rows = rr.items(range(4))
 """
 
 
-@pytest.mark.gate
 @pytest.mark.parametrize("action", ["collect()", "__iter__().__next__()", "write_json('out')"])
 def test_an_action_starts_it_before_the_planner_is_imported(tmp_path: Path, action: str) -> None:
     assert printed(tmp_path, f"{DATASET}rows.map(str).{action}") == ["early", "False"]

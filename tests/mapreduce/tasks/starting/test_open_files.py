@@ -19,6 +19,7 @@ def limit(_):
 SLOW = pytest.mark.slow
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(0 < resource.getrlimit(resource.RLIMIT_NOFILE)[1] < 1000, reason="the hard limit is low")
 @pytest.mark.parametrize(
     "limits",

@@ -47,11 +47,13 @@ def first_sight(log=None):
     return logs if log else is_new
 
 
+@pytest.mark.slow
 def test_one_line_names_the_variable(rows, capfd):
     assert rows.filter(first_sight()).collect() == DISTINCT
     assert len(re.findall(RERUN, capfd.readouterr().err)) == 1
 
 
+@pytest.mark.slow
 def test_side_effects_are_not_repeated_and_the_error_names_both_ways_on(rows, tmp_path, monkeypatch):
     monkeypatch.setattr(lost_calls, "LEAST_S", 0.0)
     monkeypatch.setattr(lost_calls, "SLOW_ROW_S", 0.0)
@@ -63,16 +65,19 @@ def test_side_effects_are_not_repeated_and_the_error_names_both_ways_on(rows, tm
     assert (tmp_path / "once").read_text().split() == LINES
 
 
+@pytest.mark.slow
 def test_rows_that_cannot_be_stored_stay_in_the_functions_process(rows):
     matches = rows.map(re.compile(r"\d+").match).filter(first_sight())
     assert matches.map(lambda match: match[0]).collect() == DISTINCT
 
 
+@pytest.mark.slow
 def test_either_table_of_a_join_may_have_state(rows):
     distinct = rows.filter(first_sight()).map(lambda line: {"key": line, "one": 1})
     assert rows.map(lambda line: {"key": line}).join(distinct, on="key").count() == len(LINES)
 
 
+@pytest.mark.slow
 def test_the_trials_of_take_lose_no_state(rows):
     async def same(row):
         return row
@@ -80,12 +85,14 @@ def test_the_trials_of_take_lose_no_state(rows):
     assert rows.filter(first_sight()).map(same).take(40) == DISTINCT
 
 
+@pytest.mark.slow
 def test_a_variable_of_two_steps_is_refused(rows):
     is_new = first_sight()
     with pytest.raises(rr.JobDefinitionError, match=r"`seen`.*another step"):
         rows.repartition(1).filter(is_new).repartition(1).sort().filter(is_new).collect()
 
 
+@pytest.mark.slow
 def test_a_jobs_mapper_and_reducer_get_all_rows(path):
     is_new, numbers = first_sight(), []
 
@@ -98,11 +105,13 @@ def test_a_jobs_mapper_and_reducer_get_all_rows(path):
         assert dict(result) == {line: (1, at) for at, line in enumerate(sorted(DISTINCT), 1)}
 
 
+@pytest.mark.slow
 def test_an_imported_function_that_the_script_marks_gets_batches(path):
     with rr.Job(rr.batch(batched.count)).run([path]) as result:
         assert list(result) == [("lines", len(LINES))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", [lambda rows: rows, lambda _: rr.items(LINES)], ids=["files", "items"])
 def test_take_pays_for_few_rows_although_threads_count_them(source, rows, tmp_path):
     log, begun = tmp_path / "log", []
@@ -142,6 +151,7 @@ def joined(rows, left, right):
     return keyed.filter(left).join(keyed.filter(right), "k", broadcast=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [first_sight, counting, lambda: is_unseen])
 def test_the_sides_of_a_broadcast_join_cannot_share_a_variable(rows, make):
     function = make()
@@ -149,21 +159,25 @@ def test_the_sides_of_a_broadcast_join_cannot_share_a_variable(rows, make):
         joined(rows, function, function).count()
 
 
+@pytest.mark.slow
 def test_neither_can_the_sides_of_an_early_limit(path):
     is_new = first_sight()
     with pytest.raises(rr.JobDefinitionError, match=r"`seen`.*uses it in another step"):
         rr.read(path).filter(is_new).limit(5).filter(is_new).collect()
 
 
+@pytest.mark.slow
 def test_variables_that_only_have_the_same_name_are_not_shared(rows):
     assert joined(rows, first_sight(), first_sight()).count() == len(DISTINCT)
 
 
+@pytest.mark.slow
 def test_a_dataset_with_state_can_be_joined_with_itself(rows):
     distinct = rows.filter(first_sight()).map(lambda row: {"k": row})
     assert distinct.join(distinct, "k", broadcast=True).count() == len(DISTINCT)
 
 
+@pytest.mark.slow
 def test_a_keyword_default_can_be_state(rows):
     def is_new(row, *, seen=set()):  # noqa: B006
         was_seen = row in seen
@@ -173,6 +187,7 @@ def test_a_keyword_default_can_be_state(rows):
     assert rows.filter(is_new).collect() == DISTINCT
 
 
+@pytest.mark.slow
 def test_a_function_that_only_reads_the_variable_stays_beside_the_one_that_changes_it(rows):
     passed = []
     counts = rows.map(lambda _: len(passed))  # on a line of its own, so that its label differs
@@ -180,6 +195,7 @@ def test_a_function_that_only_reads_the_variable_stays_beside_the_one_that_chang
     assert counted.collect() == list(range(len(LINES)))
 
 
+@pytest.mark.slow
 def test_an_effect_that_only_the_worker_sees_is_not_repeated(rows, tmp_path):
     is_new, log = first_sight(), tmp_path / "log"
 
@@ -191,6 +207,7 @@ def test_an_effect_that_only_the_worker_sees_is_not_repeated(rows, tmp_path):
         rows.filter(logs_unseen).collect()
 
 
+@pytest.mark.slow
 def test_a_mappers_effects_are_not_repeated_for_the_state_of_its_reducer(path, tmp_path):
     logs, is_new = first_sight(tmp_path / "log"), first_sight()
     job = rr.Job(lambda line: [(line, logs(line))], lambda line, _: [(line, is_new(line))], partitions=3)
@@ -198,6 +215,7 @@ def test_a_mappers_effects_are_not_repeated_for_the_state_of_its_reducer(path, t
         job.run([path])
 
 
+@pytest.mark.slow
 def test_a_job_does_not_deliver_a_part_twice(tmp_path):
     (tmp_path / "in.txt").write_text("calm\n" * 40 + "busy\n" * 20)
     busy, parts = [], []
@@ -214,12 +232,14 @@ def test_a_job_does_not_deliver_a_part_twice(tmp_path):
     assert len({part[0] for part in parts}) == len(parts) > 0
 
 
+@pytest.mark.slow
 def test_each_of_many_small_files_begins_fresh(tmp_path):
     for number in range(300):
         (tmp_path / f"{number}.txt").write_text("a\na\n")
     assert rr.read(tmp_path, whole_files=True).filter(first_sight()).count() == 300
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("between", ["effect", "keep", "earlier keep"])
 def test_so_it_does_behind_another_step(between, tmp_path, monkeypatch):
     monkeypatch.setattr(split_planning, "SMALL_FILE_TASKS", 2)
@@ -236,6 +256,7 @@ def test_so_it_does_behind_another_step(between, tmp_path, monkeypatch):
         assert rows.filter(first_sight()).count() == 4
 
 
+@pytest.mark.slow
 def test_a_worker_that_replaces_one_with_state_inherits_its_login(tmp_path):
     (tmp_path / "secret").write_text("new")
     token, seen = "old", []
@@ -251,6 +272,7 @@ def test_a_worker_that_replaces_one_with_state_inherits_its_login(tmp_path):
     assert rr.items(["a", "b"]).repartition(1).map(ask).collect() == [("new", 1), ("new", 2)]
 
 
+@pytest.mark.slow
 def test_a_reducer_behind_whole_files_gets_all_keys_and_repeats_no_effect(path, tmp_path):
     seen = []
 
@@ -321,6 +343,7 @@ def test_the_step_that_gathers_rows_replaces_none_of_the_users(path):
         assert dict(result) == {line: ["new", "any", "any"] for line in DISTINCT}
 
 
+@pytest.mark.slow
 def test_take_goes_beyond_the_first_task_of_items_if_its_threads_may_be_repeated():
     begun = []
     calls = rr.items(LINES).map(lambda line: begun.append(line) or line, threads=True, backups=True)

@@ -36,6 +36,7 @@ def test_what_is_made_from_the_row_beside_a_load_is_state(make):
     assert after(keeping_first(make), ROWS).state.name == "first"
 
 
+@pytest.mark.slow
 def test_such_a_function_gets_the_rows_of_all_files(tmp_path):
     for row in ROWS:
         (tmp_path / row).write_text(f"{row}\n" * 3)

@@ -159,7 +159,6 @@ def test_a_process_is_not_read_while_its_client_lags(caller: Caller, monkeypatch
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_laptop_that_sleeps_loses_neither_answers_nor_running_calls(caller: Caller, job: str) -> None:
     caller.runner.report()
     caller.swarm.run(15)
@@ -171,6 +170,7 @@ def test_a_laptop_that_sleeps_loses_neither_answers_nor_running_calls(caller: Ca
     assert not any("no progress" in line for line in caller.node.log)
 
 
+@pytest.mark.slow
 def test_batches_and_carrier_end_when_their_client_is_killed(caller: Caller, job: str) -> None:
     caller.asker.end.close()
     caller.swarm.run(presence.RECONNECT_S + 1)

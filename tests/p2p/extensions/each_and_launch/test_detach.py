@@ -87,7 +87,6 @@ def files_below(top: Path) -> dict[str, str]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_module_with_a_pool_and_outside_data_gives_what_python_gives(detached: Run, tmp_path: Path) -> None:
     write({"src/tools_of_mine.py": "def doubled(text): return 2 * text", "src/app/__main__.py": PROGRAM})
     write({"src/app/__init__.py": "", "in/a": "a", "../data/b": "b", "log": "old\n"})

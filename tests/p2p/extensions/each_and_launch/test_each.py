@@ -264,7 +264,6 @@ def test_an_input_has_a_relative_path_that_is_no_option() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_files_arrive_as_written_and_output_in_order(ringreduce: Run, where: tuple[str, ...]) -> None:
     for name, content in {ODD: os.urandom((2 << 20) + 1), "empty": b"", os.fsdecode(b"\xff"): b"\0"}.items():
         Path("in", name).write_bytes(content)
@@ -329,6 +328,7 @@ def test_ten_lost_files_are_named_and_further_ones_mentioned(capsys: pytest.Capt
     assert "more files are lost" in last
 
 
+@pytest.mark.slow
 def test_a_dry_run_prints_the_commands(ringreduce: Run) -> None:
     Path("x y.txt").touch()
     done = ringreduce("each", "cp {} {out}/{/.}", "x y.txt", "-o", "out", "--dry-run")
@@ -341,6 +341,7 @@ def test_a_word_that_only_resembles_a_variable_does_not_name_the_file() -> None:
     assert completed("cat ${EACH_PATH_STEM}.txt") == "cat ${EACH_PATH_STEM}.txt"
 
 
+@pytest.mark.slow
 def test_the_file_is_not_appended_to_a_comment() -> None:
     assert completed("wc -c # it's bytes\n# not lines\n") == "wc -c {}"
     for command in ("grep ' #'", 'grep " #"', "grep a#b", r"grep \ #", "# it's bytes\nwc -c"):

@@ -41,7 +41,6 @@ def command(ringreduce: Run, peer: str, tmp_path: Path, monkeypatch: pytest.Monk
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_modules_and_inputs_travel_and_output_files_and_exit_code_return(command: Run) -> None:
     for name, text in {
         "bin/helper.py": "def double(line): return 2 * line",
@@ -324,6 +323,7 @@ with Pool(1) as pool:
     assert "launch ignores ringreduce.toml: readonly" in done.stderr
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("source", "warns"),
     [

@@ -26,6 +26,7 @@ from p2p.extensions.each_and_launch.client.fetching import files_of, let_expire,
 from p2p.extensions.each_and_launch.client.saver import Tracker
 from p2p.extensions.each_and_launch.client.snapshots import BaleReader, LaunchSnapshot, SnapshotWriter
 from p2p.messages.entries import Entry
+from tests.seeds import seeds
 
 sees_open_files = pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells which files are open")
 
@@ -244,9 +245,8 @@ def test_unchanged_files_do_not_expire(ring: Ring, tmp_path: Path, monkeypatch: 
     assert Life(ring, tmp_path, 2).texts()["model"] == "weights"
 
 
-@pytest.mark.parametrize(
-    "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 10))]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(6))
 def test_a_life_gets_its_predecessors_last_save_despite_failures_and_superseded_lives(
     ring: Ring, tmp_path: Path, seed: int
 ) -> None:

@@ -150,7 +150,6 @@ def ssh(folder: Path, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_sshd_lets_the_key_reach_the_listed_ports_and_neither_run_nor_open_any(folder: Path) -> None:
     key = (folder / "key.pub").read_text().strip()
     (folder / "keys").write_text(key)

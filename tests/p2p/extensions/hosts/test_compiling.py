@@ -35,6 +35,7 @@ def test_a_host_builds_from_the_same_sources_as_pip() -> None:
     }
 
 
+@pytest.mark.slow
 @needs_compiler
 def test_a_build_that_does_not_load_is_replaced_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "tiny.c").write_text(SOURCE)

@@ -81,6 +81,7 @@ def test_a_hostile_host_name_never_reaches_ssh(name: str, home: Path) -> None:
     assert [path.name for path in home.iterdir()] == ["ssh"]
 
 
+@pytest.mark.slow
 def test_paths_stay_text_and_keys_stay_off_the_command_line(home: Path) -> None:
     odd = "a b'$(touch x);\""
     (home / odd).symlink_to(os.path.realpath(sys.executable))
@@ -122,6 +123,7 @@ def marking_python(mark: Path) -> str:
     return f'#!/bin/sh\n: >"{mark}"\nexec "{os.path.realpath(sys.executable)}" "$@"\n'
 
 
+@pytest.mark.slow
 def test_a_python_in_an_environment_of_conda_is_found(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("python3", f"python{PYTHON}"):
         (home / name).symlink_to("/bin/false")
@@ -137,6 +139,7 @@ def test_a_python_in_an_environment_of_conda_is_found(home: Path, monkeypatch: p
     assert (home / "used").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("runs", [True, False])
 def test_a_python_that_was_sent_is_kept_only_if_it_runs(home: Path, runs: bool) -> None:
     text = marking_python(home / "used") if runs else "#!/bin/sh\necho no libssl >&2; exit 127"
@@ -154,6 +157,7 @@ def test_a_python_that_was_sent_is_kept_only_if_it_runs(home: Path, runs: bool) 
     assert ((home / "used").exists(), Path(host.directory).exists()) == (runs, False)
 
 
+@pytest.mark.slow
 def test_localhost_needs_no_ssh(home: Path) -> None:
     with closing(Login(SavedHost(name="localhost"))) as login:
         assert opened(login)["ip"] == "127.0.0.1"

@@ -46,6 +46,7 @@ def test_only_compiled_packages_for_another_platform_are_fetched(
     assert other.digest != same.digest
 
 
+@pytest.mark.slow
 def test_editable_packages_are_left_to_jobs_and_what_conda_built_is_fetched(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -68,6 +69,7 @@ def test_editable_packages_are_left_to_jobs_and_what_conda_built_is_fetched(
     assert (source.editable, "fast==1" in fetched, "shop==1" in fetched) == (["shop"], True, False)
 
 
+@pytest.mark.slow
 def test_requirements_count_as_they_hold_on_the_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     needs = "Requires-Dist: gpulibs>1; platform_machine == 'riscv64'\n"
     needs += "Requires-Dist: cocoa; platform_machine != 'riscv64'"

@@ -34,6 +34,7 @@ def test_closed_ports_advise_the_option_and_only_it_opens_authorized_keys(world:
     assert world.authorized["m2"] == {"10.0.0.2:7700", "10.0.0.2:7701"}
 
 
+@pytest.mark.slow
 def test_lines_and_routes_follow_the_hosts_without_a_restart_of_others(world: World) -> None:
     world.run("up", "m1", "--over-ssh")
     world.run("up", "m2")

@@ -47,6 +47,7 @@ def test_one_host_gives_a_second_computer_the_whole_ring_without_a_restart(world
     assert (world.running, world.authorized) == ({}, {"m1": set(), "m2": set()})
 
 
+@pytest.mark.slow
 def test_each_computer_learns_what_the_other_has_changed(world: World) -> None:
     world.run("up", "m1", "m2")
     on_second(world, "up", "m1", "m3")
@@ -141,6 +142,7 @@ def test_a_directory_elsewhere_is_found_through_its_link(
     assert (found_rings.directories(""), found_rings.directories(str(own.parent))) == ([], [own])
 
 
+@pytest.mark.slow
 def test_an_outdated_computer_undoes_nothing_by_commands_that_miss_the_running_hosts(world: World) -> None:
     world.run("up", "m1", "m2")
     world.run("down", "m2")

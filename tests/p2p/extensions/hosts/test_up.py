@@ -40,6 +40,7 @@ def test_commands_use_the_ring_between_up_and_down(world: World) -> None:
     assert world.steps == ["start m1", "start m2"]
 
 
+@pytest.mark.slow
 def test_what_starts_at_boot_follows_up_and_down(world: World) -> None:
     world.run("up", "m1", "m2", "--at-boot", "--nice", "10")
     assert world.at_boot["m1"] == world.running["m1"] | {"nice": 10, "join": ["10.0.0.2:7700"]}

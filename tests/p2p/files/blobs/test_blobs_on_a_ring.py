@@ -15,13 +15,13 @@ from p2p.storage.segments import FILE_STAGE
 from tests.p2p.files.blobs.sending import CountingClient, blob_of, copies_of, copy_out
 from tests.p2p.memory_swarm import MemorySwarm
 from tests.p2p.ring_puts import holders
+from tests.seeds import seeds
 
 pytestmark = pytest.mark.slow
 
 DATA = random.Random(0).randbytes(250_000)  # three blocks
 
 
-@pytest.mark.gate
 def test_a_blob_travels_once_even_if_it_needs_more_copies(
     ring: MemorySwarm, client: CountingClient, tmp_path: Path
 ) -> None:
@@ -37,14 +37,12 @@ def test_a_blob_travels_once_even_if_it_needs_more_copies(
     assert client.sent_bytes == 0
 
 
-@pytest.mark.gate
 def test_more_blocks_than_fit_in_one_answer_are_each_counted_once(client: CountingClient) -> None:
     sizes = [1, 250_000_001, 60_000_000, 7]
     blobs = [Blob([FileContent("unread", size, str(size), b"")]) for size in sizes]
     assert client.lacking_bytes(blobs) == sum(sizes)
 
 
-@pytest.mark.gate
 def test_a_lease_with_few_replicas_takes_no_copies_from_one_with_more(
     ring: MemorySwarm, client: CountingClient, tmp_path: Path
 ) -> None:
@@ -69,7 +67,6 @@ def test_without_a_cache_blobs_last_through_a_slow_upload_and_then_go(
     assert ring.run(60, lambda: not any(replicator.mine for replicator in replicators))
 
 
-@pytest.mark.gate
 def test_changed_bytes_are_never_stored(ring: MemorySwarm, client: CountingClient, tmp_path: Path) -> None:
     path = tmp_path / "data"
     blob = blob_of(path, DATA)
@@ -80,7 +77,6 @@ def test_changed_bytes_are_never_stored(ring: MemorySwarm, client: CountingClien
     assert copies_of(ring, blob)[1:] == [0, 0]  # the middle block carries the start of the last
 
 
-@pytest.mark.gate
 def test_a_removed_file_that_only_lacks_copies_does_not_stop_the_upload(
     ring: MemorySwarm, client: CountingClient, tmp_path: Path
 ) -> None:
@@ -95,7 +91,6 @@ def test_a_removed_file_that_only_lacks_copies_does_not_stop_the_upload(
     assert ring.run(NOTICE_S, lambda: min(copies_of(ring, finished)) >= 2)
 
 
-@pytest.mark.gate
 def test_a_damaged_block_is_fetched_again_and_a_lost_one_is_reported(
     ring: MemorySwarm, client: CountingClient, tmp_path: Path
 ) -> None:
@@ -114,8 +109,7 @@ def test_a_damaged_block_is_fetched_again_and_a_lost_one_is_reported(
     assert not node.engine.parts.ring_files.blocks.cache.is_pinned(blob.path.file)
 
 
-@pytest.mark.gate
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_files_arrive_whole_although_a_peer_dies_during_the_upload(
     ring: MemorySwarm, client: CountingClient, tmp_path: Path, seed: int
 ) -> None:

@@ -77,7 +77,6 @@ def rows_of(ring: MemorySwarm, entry: Entry) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_no_byte_travels_and_the_blocks_stay(ring: MemorySwarm, client: CountingClient) -> None:
     entry = put_at_b(ring, client, stored_part(ring, 1, DATA, "bc"))
     assert (client.sent_bytes, sent_between_peers(ring)) == (0, 0)

@@ -60,7 +60,6 @@ def generations(swarm: MemorySwarm) -> set[int]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("who", ["leader-stays", "leader-is-asked", "leader-lost", "all-lost"])
 def test_a_job_that_lost_most_of_its_keepers_goes_on(swarm: MemorySwarm, who: str) -> None:
     group = begin(swarm)
@@ -116,6 +115,7 @@ def test_who_does_not_answer_may_have_the_record(swarm: MemorySwarm, monkeypatch
     assert (answer.reason, silent.id in answer.text) == ("silent", True)
 
 
+@pytest.mark.slow
 def test_of_two_restarts_at_once_on_one_ring_at_most_one_founds_a_generation(swarm: MemorySwarm) -> None:
     group = begin(swarm)
     lose(swarm, group[1:])
@@ -132,6 +132,7 @@ def test_of_two_restarts_at_once_on_one_ring_at_most_one_founds_a_generation(swa
     assert_goes_on(swarm)
 
 
+@pytest.mark.slow
 def test_keepers_that_come_back_after_all_serve_the_lost_generation_no_more(swarm: MemorySwarm) -> None:
     group = begin(swarm)
     lose(swarm, group, wipe=False)
@@ -145,7 +146,6 @@ def test_keepers_that_come_back_after_all_serve_the_lost_generation_no_more(swar
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_old_majority_that_was_only_cut_off_gives_way_when_it_is_back(swarm: MemorySwarm) -> None:
     """The operator was wrong: until the two sides meet, both run the job."""
     group = begin(swarm)

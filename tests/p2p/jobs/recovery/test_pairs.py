@@ -30,7 +30,7 @@ from tests.p2p.jobs.recovery.test_job_restarts import generations, lose, restart
 from tests.p2p.jobs.test_job_groups import JOB, PLAN, assert_goes_on, begin_job
 from tests.p2p.memory_swarm import WALL_S, Asker, MemorySwarm, Node
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 RUN = "p2p.files.task_inputs.RingInputs.run"
 LONG_S = 60.0

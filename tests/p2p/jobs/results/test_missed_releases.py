@@ -24,6 +24,7 @@ def holding(swarm: Ended) -> set[str]:
     return {name for name, node in swarm.nodes.items() if JOB in node.engine.parts.store.jobs}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_spare", [False, True])
 def test_a_returning_peer_deletes_a_result_only_if_the_others_have(swarm: Ended, is_spare: bool) -> None:
     swarm.crash("d")

@@ -178,7 +178,6 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[object]:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_after_a_holders_death_there_are_r_copies_again_and_the_next_one_may_die(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     for lost in ("a", "b", "d"):  # two of the record's group of three, and both first holders of three parts
@@ -233,7 +232,6 @@ def test_a_members_parts_are_copied_only_if_it_fails_to_reply_again_and_again(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_who_leaves_when_another_holder_has_just_died_hands_on_what_only_it_has(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     swarm.crash("c", wipe=True)
@@ -244,7 +242,6 @@ def test_who_leaves_when_another_holder_has_just_died_hands_on_what_only_it_has(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_who_leaves_does_not_rest_while_another_looks(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     replicator = swarm.nodes["e"].engine.parts.results
@@ -255,7 +252,6 @@ def test_who_leaves_does_not_rest_while_another_looks(swarm: Ended) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_who_leaves_does_not_wait_for_what_nobody_can_take(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     for name in ("b", "c", "d", "e"):
@@ -447,7 +443,6 @@ def test_copies_for_which_there_were_too_few_peers_are_made_when_some_come(tmp_p
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_damaged_part_is_made_again(swarm: Ended) -> None:
     swarm.run(SETTLED_S)
     store = swarm.nodes["e"].engine.parts.store
@@ -462,9 +457,7 @@ def test_a_damaged_part_is_made_again(swarm: Ended) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "part"), [pytest.param("e", 3, marks=pytest.mark.gate), ("a", 0), ("b", 1), ("c", 3), ("d", 2)]
-)
+@pytest.mark.parametrize(("name", "part"), [("e", 3), ("a", 0), ("b", 1), ("c", 3), ("d", 2)])
 def test_an_unreadable_part_is_read_only_while_the_result_lacks_copies(
     swarm: Ended, name: str, part: int
 ) -> None:
@@ -502,7 +495,6 @@ def test_nothing_is_left_when_the_time_to_live_is_over(swarm: Ended) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_who_holds_parts_is_told_without_a_new_ring_for_each(
     swarm: Ended, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,7 +13,7 @@ from p2p.messages.restarts import RestartJob
 from tests.p2p.jobs.results.test_result_replicator import GROUP, JOB, PARTS, Ended
 from tests.p2p.memory_swarm import Asker
 
-pytestmark = [pytest.mark.slow, pytest.mark.gate]
+pytestmark = pytest.mark.slow
 
 REPAIRED_S = 12.0
 

@@ -122,7 +122,6 @@ def test_a_queued_job_survives_losses_one_after_another(swarm: MemorySwarm) -> N
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_the_new_keepers_of_a_queued_job_get_its_spec(
     swarm: MemorySwarm, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -139,7 +138,6 @@ def test_the_new_keepers_of_a_queued_job_get_its_spec(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_peer_that_starts_again_knows_what_waits(swarm: MemorySwarm) -> None:
     jobs = submit(swarm, 4 * MAX_BEGUN_JOBS)
     swarm.run(8.0)

@@ -23,10 +23,7 @@ class _Factors:
 
 
 # By program and slots: today's cost, as a multiple of the last release's. Each entry says why.
-_ACCEPTED: dict[tuple[str, int], _Factors] = {
-    # Its memo cannot be told from state, so the job runs again in order. The changelog has the step.
-    ("holds_in_reducer", 12): _Factors(cpu=1.7, longest=2.8),
-}
+_ACCEPTED: dict[tuple[str, int], _Factors] = {}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -50,6 +50,7 @@ def last_stall(swarm: FakeSwarm) -> str:
     return [event.text for event in swarm.announced if isinstance(event, Stalled)][-1]
 
 
+@pytest.mark.guarantee
 @pytest.mark.parametrize("stage", [0, 1])
 def test_no_output_is_revoked_while_its_holders_are_awaited(stage: int) -> None:
     swarm = cut_in_stage(stage)

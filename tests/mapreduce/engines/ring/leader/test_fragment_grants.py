@@ -49,6 +49,7 @@ def damage(swarm: DividingSwarm, tape: Tape, *, is_noticed: bool) -> None:
             swarm.call(peer.id, peer.worker.on_missing(JOB, tape_stage(0), [0], [tape.attempt], swarm.now))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", [0, 1])
 def test_all_slots_share_a_slow_task_and_each_row_runs_once(stage: int) -> None:
     swarm = divided(tapes=1, slow_stage=stage)
@@ -81,6 +82,7 @@ def test_a_peer_that_joins_gets_a_fragment_at_once() -> None:
     swarm.run_until(lambda: len(swarm.peers[node(4)].running) == 2, limit_s=1.0)
 
 
+@pytest.mark.slow
 def test_a_new_leader_adopts_running_fragments() -> None:
     swarm = divided()
     swarm.lead(JOB, 1)
@@ -116,6 +118,7 @@ def test_only_the_rows_of_a_tape_that_has_rotted_everywhere_run_again(number: in
     assert repeated(swarm) == rows_of(tape)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stage", [0, 1])
 def test_a_tape_that_has_vanished_without_a_report_does_not_fail_the_job(stage: int) -> None:
     swarm = divided(slow_stage=stage)
@@ -125,6 +128,7 @@ def test_a_tape_that_has_vanished_without_a_report_does_not_fail_the_job(stage: 
     assert repeated(swarm) == rows_of(tape)
 
 
+@pytest.mark.slow
 def test_tapes_wait_for_holders_that_reboot() -> None:
     swarm = divided(5)
     committed = rows_of(*swarm.tapes())
@@ -140,6 +144,7 @@ def test_tapes_wait_for_holders_that_reboot() -> None:
     assert not repeated(swarm) & committed
 
 
+@pytest.mark.slow
 def test_tapes_are_not_replayed_on_input_that_was_made_anew() -> None:
     swarm = divided(5, slow_stage=1)
     old = {tape.attempt for tape in swarm.tapes()}
@@ -170,12 +175,14 @@ def test_rows_that_keep_failing_fail_the_job() -> None:
     assert "bad row" in record.failure.message
 
 
+@pytest.mark.slow
 def test_a_task_runs_its_rows_itself_if_no_fragment_can() -> None:
     swarm = divided(tapes=1)
     swarm.fragment_failure = GONE
     assert swarm.commit(limit_s=300.0).totals.failed_attempts == 0
 
 
+@pytest.mark.slow
 def test_one_mishap_in_many_slots_does_not_end_the_division() -> None:
     swarm = DividingSwarm(4, slots=8)
     swarm.fragment_failure = GONE
@@ -185,6 +192,7 @@ def test_one_mishap_in_many_slots_does_not_end_the_division() -> None:
     swarm.commit(limit_s=20.0)
 
 
+@pytest.mark.slow
 def test_a_divided_job_keeps_its_share_beside_a_job_that_could_fill_all_slots() -> None:
     swarm = divided()
     swarm.task_s = 1.0

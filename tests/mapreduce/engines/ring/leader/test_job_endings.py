@@ -36,7 +36,6 @@ NUMBERED = tuple(f"line {number}" for number in range(20))
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_crash_shows_where_user_code_was(place: Place) -> None:
     def mapper(line: str) -> Any:
         print("about to crash")
@@ -56,7 +55,6 @@ def test_a_crash_shows_where_user_code_was(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(
     ("end", "reason"),
     [
@@ -83,6 +81,7 @@ def test_a_process_that_ends_is_told_from_the_outside(
     assert reason in str(error)
 
 
+@pytest.mark.slow
 def test_a_task_that_needs_too_much_memory_is_told_its_limit(place: Place) -> None:
     def mapper(line: str) -> Any:
         yield line, len(bytearray(1 << 30))
@@ -95,7 +94,6 @@ def test_a_task_that_needs_too_much_memory_is_told_its_limit(place: Place) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_task_that_prints_without_end_is_ended(place: Place) -> None:
     def mapper(line: str) -> Any:
         for _ in range(MAX_TASK_OUTPUT_BYTES // 500_000):
@@ -107,6 +105,7 @@ def test_a_task_that_prints_without_end_is_ended(place: Place) -> None:
     assert sum(map(len, place.messages)) < 1 << 20, "only some of it is shown"
 
 
+@pytest.mark.slow
 def test_a_task_that_prints_less_succeeds(place: Place) -> None:
     def mapper(line: str) -> Any:
         for _ in range(4):
@@ -117,7 +116,6 @@ def test_a_task_that_prints_less_succeeds(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_endless_loop_is_ended_when_its_time_is_over(place: Place) -> None:
     def mapper(line: str) -> Any:
         while True:
@@ -132,7 +130,6 @@ def test_an_endless_loop_is_ended_when_its_time_is_over(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_job_that_runs_longer_than_it_may_names_the_task_that_did_not_end(place: Place) -> None:
     def mapper(line: str) -> Any:
         if line == "slow":
@@ -164,6 +161,7 @@ def test_in_this_process_a_job_whose_time_is_over_ends_after_the_task_that_ran(
     assert str(error).endswith("step 'late', 0 of 1 reduce tasks are done")
 
 
+@pytest.mark.slow
 def test_what_a_task_started_ends_with_it(place: Place) -> None:
     """The fixture looks for processes that are left."""
 
@@ -176,6 +174,7 @@ def test_what_a_task_started_ends_with_it(place: Place) -> None:
     assert place.run(Job(mapper, totals()), place.lines("a")).pairs == [("a", 1)]
 
 
+@pytest.mark.slow
 def test_what_a_dying_task_started_neither_stays_nor_holds_up_the_job(place: Place) -> None:
     def mapper(line: str) -> Any:
         if os.fork() == 0:
@@ -187,6 +186,7 @@ def test_what_a_dying_task_started_neither_stays_nor_holds_up_the_job(place: Pla
     assert time.monotonic() - started < 10
 
 
+@pytest.mark.slow
 def test_what_user_code_writes_to_our_socket_is_not_believed(place: Place) -> None:
     def mapper(line: str) -> Any:
         for descriptor in map(int, os.listdir("/dev/fd")):
@@ -201,6 +201,7 @@ def test_what_user_code_writes_to_our_socket_is_not_believed(place: Place) -> No
     assert "it sent a report that answers none of its orders; did user code fork?" in str(error)
 
 
+@pytest.mark.slow
 def test_threads_of_user_code_do_not_hold_up_the_end(place: Place) -> None:
     def mapper(line: str) -> Any:
         threading.Thread(target=time.sleep, args=(600,)).start()
@@ -213,7 +214,6 @@ def test_threads_of_user_code_do_not_hold_up_the_end(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("how", ["raise", "exit", "kill"])
 def test_a_task_that_fails_at_first_is_tried_again(place: Place, how: str) -> None:
     flag = str(place.root / "flag")
@@ -237,6 +237,7 @@ def test_a_task_that_fails_at_first_is_tried_again(place: Place, how: str) -> No
     assert outcome.report["attempts"] == outcome.report["map_tasks"] + outcome.report["reduce_tasks"] + 1
 
 
+@pytest.mark.slow
 def test_a_reducer_that_fails_at_first_is_tried_again(place: Place) -> None:
     flag = str(place.root / "flag")
 
@@ -252,6 +253,7 @@ def test_a_reducer_that_fails_at_first_is_tried_again(place: Place) -> None:
     assert outcome.counters == {"keys": 2}
 
 
+@pytest.mark.slow
 def test_a_task_has_as_many_attempts_as_the_job_allows(place: Place) -> None:
     tried = place.root / "tried"
 
@@ -265,6 +267,7 @@ def test_a_task_has_as_many_attempts_as_the_job_allows(place: Place) -> None:
     assert tried.read_text() == "1 2 3 4 "
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", ["key", "value", "shape"])
 def test_what_would_go_wrong_again_is_not_tried_again(place: Place, mistake: str) -> None:
     tried = place.root / "tried"
@@ -279,6 +282,7 @@ def test_what_would_go_wrong_again_is_not_tried_again(place: Place, mistake: str
     assert set(tried.read_text().split()) == {"1"}
 
 
+@pytest.mark.slow
 def test_an_output_that_fails_leaves_no_directory(place: Place) -> None:
     output = place.root / "deep" / "out"
     place.failure(once(lambda line: 1 / 0), place.lines("a"), output=str(output))
@@ -320,6 +324,7 @@ def test_a_wrong_place_for_temporary_files_is_told_from_a_full_disk(
     assert type(place.failure(Job(ones(), totals()), place.lines("a"))) is kind
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_not_the_users_mistake(place: Place) -> None:
     def setup() -> None:
         import resource
@@ -335,7 +340,6 @@ def test_a_full_disk_is_not_the_users_mistake(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_too_few_open_files_are_told_with_a_remedy(place: Place) -> None:
     script = """
         import resource
@@ -397,7 +401,6 @@ def start(
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_an_interrupted_job_leaves_nothing(place: Place) -> None:
     process = start(place, output="out")
     interrupted = time.monotonic()
@@ -409,7 +412,6 @@ def test_an_interrupted_job_leaves_nothing(place: Place) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize(
     "stuck",
     [
@@ -430,7 +432,6 @@ def test_what_a_killed_run_started_ends_and_the_next_run_sweeps_its_files(place:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_run_leaves_the_files_of_another_that_lives(place: Place) -> None:
     process = start(place)
     (others,) = place.temp.glob("*/run-*")

@@ -54,6 +54,7 @@ def test_a_task_is_not_kept_for_a_fast_peer_that_does_not_come() -> None:
     assert len(swarm.peers[node(0)].done) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("peers", [2, 8])
 def test_tasks_of_a_fifth_of_a_second_keep_the_slots_busy(peers: int) -> None:
     swarm = FakeSwarm(peers, slots=4)

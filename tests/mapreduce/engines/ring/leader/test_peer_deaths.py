@@ -74,6 +74,7 @@ def test_a_task_that_kills_every_peer_that_runs_it_fails_its_job(peers: int, kin
     assert DEATHS <= swarm.deaths <= DEATHS + peers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tasks", [4, 400])
 @pytest.mark.parametrize("crash_s", [0.02, 0.3])
 def test_a_crash_of_the_leaders_peer_counts_although_winners_wait(tasks: int, crash_s: float) -> None:

@@ -19,6 +19,7 @@ from mapreduce.engines.ring.leader.permits import Permits
 from membership.bounds import NodeId
 from tests.mapreduce.dividing_swarm import JOB, ROW_S, DividingSwarm
 from tests.mapreduce.fake_swarm import Outcome, Peer, changed, node, output_of, plan, plan_with, step
+from tests.seeds import seeds
 
 OTHER = "1" * 32
 NO_STAGE = 9
@@ -263,7 +264,8 @@ def test_too_few_slots_are_named_once_by_all_stages_and_leaders() -> None:
     assert "--slots" in said
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
 def test_the_limit_outlasts_crashes_takeovers_and_slow_links(seed: int) -> None:
     random = Random(seed)
     swarm = CountingSwarm(4, slow_stage=random.randrange(3), rows=20)

@@ -91,6 +91,7 @@ def test_equal_links_send_equally_many_large_parts_whatever_the_slots() -> None:
     assert not copies(swarm)
 
 
+@pytest.mark.slow
 def test_an_idle_guest_does_not_make_the_leader_search_all_tasks_again_and_again() -> None:
     swarm = shuffling(1, 1, partitions=1_000, task_s=0.3)
     swarm.run_for(0.2)

@@ -51,6 +51,7 @@ def test_a_job_says_that_it_waits_and_goes_on_if_room_comes_in_time() -> None:
     assert swarm.commit().totals.failed_attempts == 0
 
 
+@pytest.mark.slow
 def test_full_peers_are_places_if_there_are_no_others_and_a_slow_link_fails_no_job() -> None:
     swarm = FillingSwarm(3)
     swarm.mark_all()
@@ -72,7 +73,6 @@ def test_a_job_fails_if_its_input_fits_on_no_peer_of_a_full_ring(folder: TaskFol
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_job_outlasts_the_reboot_of_the_only_peer_with_room() -> None:
     swarm = filled_during_a_job(peers=4)
     swarm.kill(3)

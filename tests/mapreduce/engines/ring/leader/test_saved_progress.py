@@ -56,6 +56,7 @@ def test_a_lost_peer_repeats_only_its_unsaved_calls(victim: int, divides: bool) 
     assert swarm.repeated_calls <= ROWS_PER_SAVE
 
 
+@pytest.mark.slow
 @either_way
 def test_exactly_what_replaces_tapes_is_synced_before_it_counts(divides: bool) -> None:
     swarm = SavingSwarm(3, 90, divides=divides).start(1)
@@ -213,6 +214,7 @@ def test_such_a_row_is_skipped_if_its_step_allows_that(divides: bool) -> None:
     assert (len(swarm.failures), swarm.calls.total()) == (3, swarm.rows - 1)
 
 
+@pytest.mark.slow
 @either_way
 def test_machines_on_which_every_call_fails_use_up_no_rows_attempts(divides: bool) -> None:
     swarm = SavingSwarm(3, 10, divides=divides).start(4)

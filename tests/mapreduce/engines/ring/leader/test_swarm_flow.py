@@ -96,6 +96,7 @@ def test_a_job_without_output_waits_for_no_copies_of_it() -> None:
     assert swarm.now - began < swarm.config.retry_s
 
 
+@pytest.mark.guarantee
 def test_when_the_job_is_over_nothing_of_it_remains_but_the_result() -> None:
     swarm = FakeSwarm(4)
     job = swarm.submit(plan(tasks=12))

@@ -75,7 +75,7 @@ def runs() -> Runs:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", seeds(range(0, SEEDS, CHUNK)))
+@pytest.mark.parametrize("first", seeds(2, step=CHUNK))
 def test_jobs_give_the_embedded_engines_bytes_whatever_happens_to_the_peers(first: int, runs: Runs) -> None:
     for seed in range(first, first + CHUNK):
         outcome = runs.run(seed)
@@ -106,7 +106,9 @@ def test_every_kind_of_job_was_run(runs: Runs) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("count", "losses"), [pytest.param(CHUNK, 0, marks=pytest.mark.gate), (SEEDS, 50)])
+@pytest.mark.parametrize(
+    ("count", "losses"), [pytest.param(CHUNK, 0, marks=pytest.mark.guarantee), (SEEDS, 50)]
+)
 def test_no_map_is_run_again_where_at_most_r_minus_one_peers_are_down_at_once(
     runs: Runs, count: int, losses: int
 ) -> None:
@@ -117,7 +119,7 @@ def test_no_map_is_run_again_where_at_most_r_minus_one_peers_are_down_at_once(
     assert sum(totals.maps_run_again + totals.parts_run_again for totals in gentle) == 0
 
 
-@pytest.mark.parametrize("first", seeds(range(0, SEEDS, CHUNK)))
+@pytest.mark.parametrize("first", seeds(2, step=CHUNK))
 def test_a_merged_stage_gives_one_whole_part_whatever_happens_to_the_peers(first: int) -> None:
     assert len(workload("merged").parts) == 1
     for seed in range(first, first + CHUNK):
@@ -142,7 +144,6 @@ def test_in_calm_each_task_is_tried_once_and_nothing_is_repaired() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS.values(), ids=lambda plant: plant.name)
 def test_every_planted_mistake_is_found(plant: Plant) -> None:
     for seed in range(plant.first_seed, plant.first_seed + PLANT_SEEDS):

@@ -7,6 +7,8 @@ warns, or refuses if it was told to.
 
 from __future__ import annotations
 
+import pytest
+
 from mapreduce.engines.protocol import effects as e
 from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.ring.replicas.placement import DRAINING, FULL
@@ -50,6 +52,7 @@ def test_the_copies_of_a_dead_peer_are_made_again() -> None:
     swarm.commit()
 
 
+@pytest.mark.guarantee
 def test_maps_run_again_only_when_every_copy_is_gone() -> None:
     swarm = FakeSwarm(6)
     swarm.task_s = 0.3

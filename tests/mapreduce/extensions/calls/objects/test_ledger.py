@@ -127,6 +127,7 @@ class World:
                 self.deliver()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_hostile", [False, True])
 def test_under_losses_nothing_is_applied_twice_and_no_lock_stays_held(is_hostile):
     seen = Counter()

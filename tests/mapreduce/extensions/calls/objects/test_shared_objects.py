@@ -50,7 +50,6 @@ def test_a_program_prints_the_same_as_with_a_forked_pool(tmp_path, package):
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_call_that_dies_or_is_terminated_leaves_no_lock_held():
     lock, rlock, never, began = FORK.Lock(), FORK.RLock(), FORK.Event(), FORK.Event()
 

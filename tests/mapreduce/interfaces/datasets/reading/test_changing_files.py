@@ -40,6 +40,7 @@ def trips() -> Any:
     return rr.read_parquet("trips")
 
 
+@pytest.mark.slow
 def test_a_column_that_only_some_parquet_files_have_is_null_for_every_verb() -> None:
     rows, both = trips(), [{"id": 1, "fee": None}, {"id": 2, "fee": 1.5}]
     assert repr(rows) == "<Dataset of id: int64, fee: double>"
@@ -91,6 +92,7 @@ def test_a_missing_time_of_pandas_is_null_in_summaries() -> None:
     assert {row["at"] for row in rows.aggregate({"n": "count"}, by="at")} == {None, day}
 
 
+@pytest.mark.slow
 def test_a_misspelt_parquet_column_is_still_refused() -> None:
     rows = trips()
     for wrong in (rows.select("fees"), rows.sort("fees"), rr.read_parquet("trips", columns=["fees"])):

@@ -136,6 +136,7 @@ def test_na_stays_in_other_text_and_in_the_json_of_a_job() -> None:
     assert rr.read_json("out").max("day") == "2026-03-05"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["csv", "jsonl"])
 def test_every_verb_compares_dates_by_value_and_keeps_their_text(form: str) -> None:
     read = days(form, *DAYS, None)
@@ -157,6 +158,7 @@ def test_equal_instants_keep_their_order() -> None:
     assert [row["id"] for row in rows.sort("day")] == [0, 1, 2]
 
 
+@pytest.mark.slow
 def test_ambiguous_dates_fail_behind_a_function_unless_it_converts_them() -> None:
     rows = days("csv", "01/02/2026", "02/01/2026")
     with pytest.raises(rr.JobDefinitionError, match=r"strptime; .* types=\{'day': str\}"):

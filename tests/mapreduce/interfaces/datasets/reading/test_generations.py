@@ -22,6 +22,7 @@ from mapreduce.records.outputs import part_layouts
 from mapreduce.records.outputs.cells import csv_lines
 from mapreduce.records.readers.tables import unescaped_text
 from mapreduce.system.work_directory import WorkDirectory
+from tests.seeds import seeds
 
 Row = dict[str, Any]
 FORMS = ["csv", "json", *["parquet"] * has_arrow()]
@@ -75,7 +76,8 @@ def check_generations(seed: int, form: str, place: str, *, in_folders: bool) -> 
         dataset = random.choice([dataset, dataset.map(dict), dataset.sort("id")])
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (1, 2, 3))])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
 @pytest.mark.parametrize("in_folders", [False, True])
 @pytest.mark.parametrize("form", FORMS)
 def test_random_rows_read_back_in_each_generation(form: str, in_folders: bool, seed: int) -> None:
@@ -127,6 +129,7 @@ def test_a_draft_that_gets_an_escaped_name_in_its_header_records_that(tmp_path: 
     assert rr.read_csv(f"memory://{tmp_path.name}").collect() == [{"n": 1, "=a": None}, {"n": None, "=a": 2}]
 
 
+@pytest.mark.slow
 def test_equal_numbers_share_a_folder() -> None:
     rr.items([{"p": p, "n": 1} for p in (10, 10.0, 0.5)], per_task=1).write_json("t", partition_by="p")
     assert sorted(glob("t/p=*")) == ["t/p=0.5", "t/p=10.0"]
@@ -139,6 +142,7 @@ def test_equal_numbers_share_a_folder() -> None:
         rr.items([{"p": 2**53 + 1}, {"p": 0.5}]).write_json("u", partition_by="p")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("out_format", ["text", "lines"])
 @pytest.mark.parametrize("pair", [("a\t5\nb", 1), ("a", "b" * 40 + "\r"), (b"a", b"\n")], ids=range(3))
 def test_a_line_break_in_a_pair_fails_a_job_that_writes_parts(out_format: str, pair: tuple[Any, Any]) -> None:

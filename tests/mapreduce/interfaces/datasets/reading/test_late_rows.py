@@ -29,6 +29,7 @@ def ending_with(usual: Any, last: Any, form: str = "csv", **options: Any) -> rr.
     return rr.read_csv("a.csv", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [
@@ -45,6 +46,7 @@ def test_a_stray_field_among_decimal_commas_is_harmless_if_nothing_uses_its_colu
     assert program(ending_with("9,5", "1.234")) == ROWS + 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "program",
     [
@@ -76,6 +78,7 @@ def test_a_late_gap_among_dates_is_none(form: str) -> None:
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("usual", "last", "form"),
     [

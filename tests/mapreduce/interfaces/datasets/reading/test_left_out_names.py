@@ -67,6 +67,7 @@ def test_another_word_is_refused():
         read("in", underscores="yes")
 
 
+@pytest.mark.slow
 def test_the_log_of_a_table_is_found_in_an_archive_and_on_a_peer():
     pa, deltalake = pytest.importorskip("pyarrow"), pytest.importorskip("deltalake")
     for number in (1, 2):

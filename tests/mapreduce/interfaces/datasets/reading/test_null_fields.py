@@ -112,13 +112,14 @@ def check_files_that_differ(seed: int) -> None:
         assert by_id(rr.read_parquet(name)) == rows
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(2))
 def test_files_whose_nested_fields_differ_are_read_sorted_and_written(seed: int) -> None:
     check_files_that_differ(seed)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(3, 120)))
+@pytest.mark.parametrize("seed", seeds(35, fixed=3))
 def test_many_such_files_are(seed: int) -> None:
     check_files_that_differ(seed)
 
@@ -149,6 +150,7 @@ def test_nanoseconds_beside_a_null_field_become_datetimes() -> None:
     assert rr.read_parquet("events.parquet").collect() == rows
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("step", ["imported", "with_constants", "decoded"])
 def test_a_sound_file_is_not_skipped_if_its_conversion_fails(
     step: str, monkeypatch: pytest.MonkeyPatch

@@ -20,6 +20,7 @@ def column(*fields: str, **options: Any) -> rr.Dataset[Any]:
     return rr.read_csv("a.csv", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "fields",
     [
@@ -139,6 +140,7 @@ def test_two_spellings_of_one_float_are_no_key_unless_the_column_is_declared() -
     assert column("10", "10.0", "10.50").distinct("n").count() == 2
 
 
+@pytest.mark.slow
 def test_declared_text_codes_of_one_width_and_converted_numbers_are_compared(said: Said) -> None:
     assert column("09", "100", "25", types={"n": str}).top(1, "n").collect() == [{"id": 2, "n": "25"}]
     assert column("01067", "10115").top(1, "n").collect() == [{"id": 1, "n": "10115"}]
@@ -157,7 +159,6 @@ def test_a_small_file_is_sampled_whole(said: Said) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 def test_a_session_that_skips_bad_rows_skips_a_late_one_and_keeps_the_numbers() -> None:
     with rr.session(inline=True, on_bad_record="skip:1"):
         assert column(*["1"] * 25_000, "total").aggregate({"n": ("sum", "n")}).collect() == [{"n": 25_000}]
@@ -176,6 +177,7 @@ def test_top_by_value_keeps_the_types_of_a_table() -> None:
     assert str(best["tip"].type) == "double"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("key", [["shop", "n"], lambda row: (row["shop"], row["n"])])
 def test_reverse_takes_a_direction_for_each_part_of_the_key(key: Any) -> None:
     Path("a.csv").write_text("shop,n\nab,1\na,1\na,2\nab,2\n")

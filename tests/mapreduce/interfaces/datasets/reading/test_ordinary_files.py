@@ -45,6 +45,7 @@ def test_commas_are_found_in_a_file_named_tsv() -> None:
     assert rr.read_csv(saved("a.tsv", "a,b\nx,1\n")).collect() == [{"a": "x", "b": 1}]
 
 
+@pytest.mark.slow
 def test_an_optional_field_is_none_for_every_verb(said: Said) -> None:
     films = rr.read_json(saved("a.jsonl", FILMS)).filter(bool)
     first, second = films.collect()
@@ -111,6 +112,7 @@ def read_sales(request: pytest.FixtureRequest) -> Callable[..., rr.Dataset[Any]]
     return lambda **options: read("sales", **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options", [{}, {"folder_columns": True}, {"types": {"year": int}}, {"columns": ["n", "year"]}]
 )
@@ -156,6 +158,7 @@ def test_a_table_with_thousands_of_columns_is_written_from_rows_and_from_tables(
         assert Path("out/part-00000").read_text() == text
 
 
+@pytest.mark.slow
 def test_too_many_columns_are_refused() -> None:
     with pytest.raises(rr.InputError, match="at most 100,000"):
         rr.read_csv(saved("a.csv", ",".join(f"c{number}" for number in range(MAX_COLUMNS + 1)) + "\n"))

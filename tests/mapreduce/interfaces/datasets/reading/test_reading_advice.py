@@ -11,6 +11,7 @@ import ringreduce as rr
 pytestmark = pytest.mark.usefixtures("inline")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("form", "option"), [("parquet", "folder_types"), ("csv", "types"), ("json", "types")]
 )

@@ -14,6 +14,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.records.columns import has_arrow
+from tests.seeds import seeds
 
 Said = Callable[[], str]
 SIGNS = ["a", "é", "日", " ", ",", ";", "\t", "|", '"', "'", "\\", "\n", "\r\n", "[", "{", "\u2028", "1"]
@@ -77,8 +78,9 @@ def test_json_reads_back(seed: int, said: Said) -> None:
     assert not said()
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not has_arrow(), reason="needs pyarrow")
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", seeds(11))
 def test_parquet_reads_back(seed: int) -> None:
     random = Random(seed)
     rows = table(random, SCALARS + OF_PARQUET)

@@ -134,6 +134,7 @@ def _any_sample(request, monkeypatch):
         monkeypatch.setattr(sample_reading, "needs_peers", bool)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_any_sample")
 def test_totals_are_refused_however_large_the_file():
     text = "firm,city,n\n" + 'Shell,"Oslo, NO",2.5\n' * 3000
@@ -155,6 +156,7 @@ def test_a_row_of_totals_that_a_job_has_written_is_data():
     assert rr.read_csv(saved("name,n\nAda,1\nBo,2\nTotal,3\n", "out/part-00000")).count() == 3
 
 
+@pytest.mark.slow
 def test_a_plain_reader_loses_no_first_row_either():
     with pytest.raises(rr.InputError, match=r"line 1: this line is like a row of data"):
         rr.read(saved("1,Ada\n2,Bo\n"), rr.Csv()).count()
@@ -205,6 +207,7 @@ def test_a_delimiter_matches_both_line_ends_however_the_file_is_cut(delimiter, e
         assert [record for batch in batches for record in batch.each()] == expected
 
 
+@pytest.mark.slow
 def test_a_delimiter_of_windows_names_the_file_that_it_misses():
     reader = rr.Text(delimiter="\r\n\r\n")
     assert rr.read(saved("a\r\nb\n\nc\r\n\r\nd"), reader).collect() == ["a\r\nb\n\nc", "d"]
@@ -212,6 +215,7 @@ def test_a_delimiter_of_windows_names_the_file_that_it_misses():
         rr.read(saved("a\n\nb\n"), reader).count()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("text", "read", "keep"),
     [
@@ -242,6 +246,7 @@ def test_an_earlier_cache_names_the_option_that_keeps_its_rows(text, read, keep)
     assert run(read(saved("a,b\nnew,1\nother,2\nlast,3\n"))) > 0  # a clean file has not changed
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("usual", "rare", "read", "keep"),
     [

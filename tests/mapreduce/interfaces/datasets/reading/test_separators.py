@@ -73,6 +73,7 @@ def test_a_point_between_semicolons_that_nothing_decides_is_refused(options: dic
         read("id;n\n1;1.234\n2;900\n", **options)
 
 
+@pytest.mark.slow
 def test_options_settle_what_is_ambiguous_and_keep_text() -> None:
     text = "id;n\n1;1.234\n2;900\n"
     assert values(read(text, decimal=".")) == [1.234, 900]

@@ -64,6 +64,7 @@ def test_take_counts_on_although_each_of_its_jobs_has_one_task(source: Callable[
     assert numbered(source()).take(9) == list(enumerate(source().collect()))
 
 
+@pytest.mark.slow
 def test_so_does_a_step_that_skips_bad_records() -> None:
     with rr.session(workers=2):
         assert numbered(files(), on_bad_record="skip:1").collect() == list(enumerate("xyxy"))
@@ -89,6 +90,7 @@ def test_the_sample_of_a_sort_leaves_no_state_behind(source: str, said: Said) ->
     assert not said()
 
 
+@pytest.mark.slow
 def test_chosen_tasks_and_functions_without_state_get_no_line(said: Said) -> None:
     chosen = [files(whole_files=True), files(whole_files=False), rr.items(range(4), per_task=1)]
     for rows in (*chosen, computed(chosen[0]), computed(chosen[2]), files().repartition(2)):
@@ -125,6 +127,7 @@ def firsts(rows: list[Any], key: Callable[[Any], Any]) -> list[Any]:
     return list(found.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("source", ["items", "csv", "parquet"])
 def test_distinct_gives_take_the_order_of_its_sort_also_among_ties(source: str, said: Said) -> None:
     random = Random(1)

@@ -60,6 +60,7 @@ BEFORE: dict[str, Callable[[Rows], Rows]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", BEFORE)
 @pytest.mark.parametrize("slots", [1, 8])
 def test_a_parser_that_remembers_its_header_gets_a_small_file_whole(
@@ -75,6 +76,7 @@ def test_each_of_many_files_before_a_shuffle_stays_whole() -> None:
     assert sums(rr.read(paths)) == {"lima": 180, "oslo": 180}
 
 
+@pytest.mark.slow
 def test_a_file_above_the_split_size_is_gathered_with_one_line_or_stays_whole(said: Said) -> None:
     with rr.session(workers=1):
         assert sums(rr.read(log(), split_bytes=16)) == {"lima": 20, "oslo": 20}
@@ -85,6 +87,7 @@ def test_a_file_above_the_split_size_is_gathered_with_one_line_or_stays_whole(sa
     assert not said()
 
 
+@pytest.mark.slow
 def test_whole_files_false_cuts_into_splits_and_slices_without_a_word(said: Said) -> None:
     Path("a.gz").write_bytes(gzip.compress(LOG.encode()))
     with on_slots(8):
@@ -98,6 +101,7 @@ def test_whole_files_true_keeps_any_function_in_one_task() -> None:
         assert len(set(rr.read(log(), whole_files=True).map(lambda _: running_task()).collect())) == 1
 
 
+@pytest.mark.slow
 def test_a_parser_gets_all_of_a_file_that_an_earlier_job_has_kept_in_pieces(said: Said) -> None:
     with rr.session(workers=2):
         kept = rr.read(log()).map(str.strip).keep()
@@ -119,6 +123,7 @@ class Unopenable(Exception):
         super().__init__(line)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [re.compile(".*").match, lambda line: Unopenable(line, None)])
 def test_rows_that_cannot_reach_the_join_of_slices_are_computed_without_slices(make: Any, said: Said) -> None:
     Path("a.gz").write_bytes(gzip.compress(LOG.encode()))

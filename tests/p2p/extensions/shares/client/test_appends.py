@@ -118,6 +118,7 @@ def test_lost_lines_before_those_of_the_script_and_of_others_are_an_error(laptop
     assert "cannot be taken back" in laptop.error
 
 
+@pytest.mark.slow
 def test_a_lost_calls_count_is_an_error_however_many_have_counted_since(laptop, log):
     log.write_text("0")
     for number in range(3 * MAX_HISTORY):

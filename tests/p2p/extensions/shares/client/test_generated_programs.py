@@ -30,7 +30,7 @@ def played(program: Program, right: Expected, seed: int = 0) -> Verdict:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(200), found_bugs=[129, 70163, 70253, 80422, 81264]))
+@pytest.mark.parametrize("seed", seeds(65, found_bugs=[129, 70163, 70253, 80422, 81264]))
 def test_a_ring_leaves_what_one_machine_leaves_or_fails(seed):
     verdict = played(*generate(seed, without=["together", "kept"]), seed)
     options = f"--without outside --without together --without kept --seeds {seed}:{seed + 1}"
@@ -38,7 +38,7 @@ def test_a_ring_leaves_what_one_machine_leaves_or_fails(seed):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(200, 350), found_bugs=[233]))
+@pytest.mark.parametrize("seed", seeds(35, fixed=200, found_bugs=[233]))
 def test_that_holds_outside_the_project_with_locks_and_appends_and_in_damaged_kept_folders_too(seed):
     program, right = generate(seed)
     with played_ring(seed) as ring:
@@ -47,21 +47,20 @@ def test_that_holds_outside_the_project_with_locks_and_appends_and_in_damaged_ke
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", seeds(9))
 def test_a_real_pool_runs_programs_without_a_race_as_one_machine_does(shared_ring, seed):
     program, right = generate(seed, without=(*VICTIMS, "racing", "together", "kept"))
     assert judge(program, right, RealRing(shared_ring, seed), layout_of(seed, program)) == Verdict("equal")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", seeds(range(10)))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_a_real_pool_shares_a_file_by_appends_and_locks(shared_ring, seed):
     program, right = generate(seed, without=(*VICTIMS, "racing", "native", "header", "read", "kept"))
     assert judge(program, right, RealRing(shared_ring, seed)) == Verdict("equal")
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("plant", PLANTS)
 def test_a_planted_mistake_is_found(plant):
     with PLANTS[plant]():

@@ -39,14 +39,12 @@ def goes_wrong(race: Race) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.gate
 @pytest.mark.parametrize("text", [text for text in RACES if "inside" not in text][::251])
 def test_a_race_ends_as_on_one_machine_or_fails(text):
     assert not goes_wrong(RACES[text]), f"python -m tools.checks.shares races --only {re.escape(text)!r}"
 
 
 @pytest.mark.slow
-@pytest.mark.thorough
 @pytest.mark.parametrize("plant", RARE_PLANTS)
 def test_the_list_finds_a_planted_mistake(plant):
     (race,) = (race for text, race in RACES.items() if re.search(FINDERS[plant], text))

@@ -103,6 +103,7 @@ ACTIONS: list[Action] = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("action", ACTIONS)
 def test_hidden_files_follow_their_folder_without_travelling_and_all_can_be_restored(both, tmp_path, action):
     before = everything()

@@ -18,6 +18,7 @@ from mapreduce.system.sharing import watcher
 from mapreduce.system.sharing.paths import shared_paths
 from p2p.extensions.shares.client.manifest import Manifest, PlainFiles
 from p2p.messages.shares import Entry
+from tests.seeds import seeds
 
 FOLDERS = ("a", "b", "data", "env", ".hidden", "__pycache__")
 FILES = ("x.csv", "y.txt", "z.env", ".done", "keys.json", "pyvenv.cfg", "[odd]")
@@ -55,7 +56,8 @@ def make_files(count: int) -> None:
         Path(f"data/{number}").write_text(f"{number:100}")
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(3))
 def test_both_ways_give_the_same_entries(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     for number in range(60):
@@ -73,6 +75,7 @@ def test_both_ways_give_the_same_entries(seed: int, monkeypatch: pytest.MonkeyPa
         assert first_round(share) == expected, share
 
 
+@pytest.mark.slow
 @linux_only
 def test_an_unchanged_file_costs_one_stat_and_the_search_for_a_key(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("RINGREDUCE_EXCLUDE", "*.env")

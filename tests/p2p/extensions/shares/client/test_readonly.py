@@ -26,6 +26,7 @@ from p2p.messages import readonly as r
 from p2p.messages import shares as q
 from tests.p2p.extensions.calls.test_call_log import Watched
 from tests.p2p.extensions.shares.client.laptop import A, B, Laptop, batch, deleted, file
+from tests.seeds import seeds
 
 TIMEOUT_S = 30
 
@@ -233,7 +234,7 @@ def on_disk(path):
 
 
 @pytest.mark.parametrize("way", ["events", "no events", "little memory"])
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "3"))))
+@pytest.mark.parametrize("seed", seeds(3))
 def test_what_a_peer_still_knows_after_a_submit_is_true(serve, monkeypatch, seed, way):
     monkeypatch.setattr(readonly_disk, "await_tick", lambda _: None)
     monkeypatch.setattr(readonly_disk, "is_recent", lambda _: False)

@@ -60,6 +60,7 @@ def test_a_script_that_ignores_a_peer_without_room_ends_with_the_next_command(ri
         submit(Submit("first", ()))
 
 
+@pytest.mark.slow
 def test_after_an_edit_kept_folders_get_only_its_bucket_and_a_new_peer_gets_the_rest(ring):
     def upload(blobs):
         sizes.extend(blob.path.size_bytes for blob in blobs)

@@ -95,7 +95,7 @@ with rr.LocalSwarm(peers=1, slots=2) as ring, rr.Executor(on=ring, share=["work"
 
 
 @pytest.mark.slow
-@pytest.mark.gate
+@pytest.mark.guarantee
 def test_a_ring_leaves_the_files_of_a_local_run_although_a_worker_dies(tmp_path):
     (tmp_path / "script.py").write_text(WHOLE_CHANGES)
     command = [sys.executable, "script.py"]

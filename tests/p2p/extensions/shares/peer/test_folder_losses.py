@@ -20,6 +20,7 @@ from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from p2p.messages import shares as s
 from p2p.tasks import events as t
 from tests.p2p.extensions.shares.peer.played import JOB, PlayedPeer
+from tests.seeds import seeds
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="only Linux says which files are open")
 
@@ -256,7 +257,8 @@ def test_a_new_channel_has_unstored_work_done_again_in_an_empty_folder(peer: Pla
     assert peer.files() == {}
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", seeds(5))
 def test_in_any_order_files_are_whole_and_each_attempt_ends_once(peer: PlayedPeer, seed: int) -> None:
     rng = Random(seed)
     files: dict[int, BinaryIO] = {}

@@ -180,6 +180,7 @@ def test_a_folder_above_the_places_is_known_to_lack_the_clients_files(host: Path
         ]
 
 
+@pytest.mark.slow
 def test_a_file_written_to_the_hosts_own_folder_is_noticed(host: Path) -> None:
     (host / "data").mkdir()
     (host / "data/old").touch()

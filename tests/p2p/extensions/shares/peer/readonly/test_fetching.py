@@ -46,6 +46,7 @@ def test_a_silent_home_costs_one_wait(network: Network) -> None:
     assert waits == 1
 
 
+@pytest.mark.slow
 def test_pieces_of_a_large_file_cost_little_more_than_their_bytes(network: Network) -> None:
     [content] = files(1, 3_500_000).values()
     network.files = {b"data/table": content}
@@ -73,6 +74,7 @@ def test_a_sample_of_small_files_fetches_only_a_few_times_its_bytes(network: Net
     assert network.sent_bytes <= 5 * 20 * 2_000
 
 
+@pytest.mark.slow
 def test_more_than_cache_and_memory_hold_is_read_right(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -24,7 +24,6 @@ from tests.p2p.extensions.shares.peer.readonly.played_server import DATA, Networ
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.gate,
     pytest.mark.skipif(not os.access(DEVICE, os.R_OK | os.W_OK), reason=f"this user has no {DEVICE}"),
 ]
 LIMIT_S = 60.0

@@ -160,6 +160,7 @@ def test_a_worker_that_has_checked_its_job_in_the_old_mounts_gets_no_attempt(pla
     assert attempt in peer.running
 
 
+@pytest.mark.slow
 def test_only_failures_without_a_result_in_between_fail_the_work(played: Played) -> None:
     peer = played.open()
     for count in MAX_FAILURES - 1, MAX_FAILURES:
