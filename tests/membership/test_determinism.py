@@ -62,5 +62,5 @@ def test_the_story_does_not_depend_on_the_hash_seed_of_the_process() -> None:
 def test_every_message_is_a_frozen_value() -> None:
     for kind in Message.__args__:
         assert kind.__struct_config__.frozen
-        assert kind.__name__ in membership.swim.messages.__all__
+        assert kind.__module__ == membership.swim.messages.__name__
         assert kind.__match_args__ == ()  # keywords only
