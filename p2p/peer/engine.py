@@ -21,7 +21,6 @@ Performs effects: files, processes.
 
 from __future__ import annotations
 
-import heapq
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from math import inf
@@ -38,8 +37,6 @@ from membership.consensus import effects as reg
 from membership.consensus.messages import AskHearing, Prepare, RegisterMessage
 from membership.swim.effects import Event, MemberDied, MemberLeft
 from p2p.answers.part_reads import PartReads
-from p2p.blobs import is_blob
-from p2p.blocks import is_file_id
 from p2p.core.data_ports import LinkSaturated, ProbeUnanswered
 from p2p.core.service import Effect, LeftHere, Origin
 from p2p.core.table import Heard
@@ -62,7 +59,7 @@ from p2p.messages.shares import ShareClosed, SharePacket
 from p2p.messages.shortfall import Shortfall
 from p2p.peer.handover import Handover
 from p2p.peer.parts import EngineParts
-from p2p.storage.store import Store
+from p2p.storage.usage import largest_jobs, space_counters
 from p2p.tasks import events as t
 from p2p.tasks.child_reports import Sampled
 from p2p.traces.replicator import TraceReplicator
@@ -695,29 +692,3 @@ def route_child_event(parts: EngineParts, event: t.RunnerEvent, now: float) -> N
             parts.vetting.checked(job, error, write_error)
         case _:
             assert_never(event)
-
-
-# -- usage ----------------------------------------------------------------------------------------------
-#
-# Says what takes a store's space, for `ringreduce df`, the dashboard and the metrics.
-
-MAX_JOBS = 64
-
-
-def space_counters(store: Store) -> dict[str, int]:
-    """Return the bytes of each kind. Results include the inputs and outputs of running jobs."""
-    spare_files = (key for key in store.spares.in_store if not is_blob(key) and is_file_id(key))
-    file_bytes = max(0, store.file_bytes_held - sum(map(store.job_bytes, spare_files)))
-    spare_bytes = store.spare_bytes()
-    return {
-        "files_bytes": file_bytes,
-        "results_bytes": max(0, store.bytes_held - file_bytes - spare_bytes),
-        "spare_bytes": spare_bytes + store.spares.outside_bytes,
-        "free_bytes": store.room_bytes(),
-    }
-
-
-def largest_jobs(store: Store) -> tuple[tuple[str, int], ...]:
-    """Return the largest jobs that are not spare, each with its bytes."""
-    jobs = (job for job in store.jobs if not is_file_id(job) and job not in store.spares)
-    return tuple((job, store.job_bytes(job)) for job in heapq.nlargest(MAX_JOBS, jobs, key=store.job_bytes))

@@ -47,10 +47,10 @@ from p2p.files.blobs.extent_copies import ExtentCopies
 # ruff: noqa: PLW0108 - a lambda looks up a part that does not exist yet when it is made
 from p2p.files.blobs.side_copies import SideCopies
 from p2p.files.blobs.table_copies import TableCopies
-from p2p.files.catalogue import LAUNCHES, Catalogue
 from p2p.files.job_room import JobRoom
 from p2p.files.listings import Listings
 from p2p.files.name_files import NameFiles
+from p2p.files.saved_files import saved_bytes
 from p2p.files.service import RingFiles
 from p2p.files.split_holders import locate_splits
 from p2p.files.task_inputs import RingInputs
@@ -518,13 +518,3 @@ class DeadlineCache:
         found = self._found = self._search()
         self._due_at = -inf if now is None else min(found, now + REUSE_S)
         return found
-
-
-# -- saved files ----------------------------------------------------------------------------------------
-#
-# What the catalogue says of the files that a launched script has saved.
-
-
-def saved_bytes(catalogue: Catalogue, job: str) -> int:
-    """Return the size of a script's saved files that stay until they are fetched or removed."""
-    return sum(entry.size_bytes for entry in catalogue.entries(f"{LAUNCHES}{job}/") if not entry.expires_at_s)

@@ -10,7 +10,6 @@ that line, the data directory is closed to earlier releases.
 from __future__ import annotations
 
 import contextlib
-import json
 import os
 import random
 import select
@@ -20,9 +19,8 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
-from ipaddress import ip_address
 from logging import Logger
 from math import inf
 from pathlib import Path
@@ -34,21 +32,20 @@ from mapreduce.engines.ring.replicas.environment_rules import MACHINE_META, mach
 from mapreduce.packing.user_code.versions import PYTHON
 from mapreduce.plan import OWN_PEER_VARIABLE
 from mapreduce.reports.traces.archive import MAX_BYTES, Archive
-from mapreduce.system.durable import sync_directory, waited_s, write_durably
+from mapreduce.system.durable import sync_directory, waited_s
 from mapreduce.system.failpoints import around
 from mapreduce.system.interrupts import INTERRUPTED
-from mapreduce.system.machine import available_memory_bytes, raise_descriptor_limit
+from mapreduce.system.machine import raise_descriptor_limit
 from membership.bounds import NodeId
 from membership.consensus.config import LAN_REGISTER, LOCAL_REGISTER
 from membership.features import said_of_us
 from membership.swim.config import LOCAL
-from membership.swim.effects import Event
 from membership.swim.swim import Swim
 from membership.view import BULK_PORT_META, Member
 from p2p.answers.part_descriptions import PartDescriptions
 from p2p.core.ring_clock import RingClock
 from p2p.core.service import Effect, Service, Timer
-from p2p.errors import BadAddress, NameNotResolved, NoPeerReached, PeerError
+from p2p.errors import NameNotResolved, NoPeerReached
 from p2p.files.absences import REPAIR_AFTER_META
 from p2p.files.name_files import NameFiles
 from p2p.messages.keys import ALONE_META, DISK_META
@@ -65,7 +62,10 @@ from p2p.process.cache_service import CacheService
 from p2p.process.clock_file import ClockFile, clock_of
 from p2p.process.config import SAFE, PeerConfig
 from p2p.process.deliveries import DeliveryService
+from p2p.process.key_file import KeyFile
+from p2p.process.known_peers import KnownPeers, known_peers
 from p2p.process.logs import peer_logger
+from p2p.process.machine_load import MachineLoad
 from p2p.process.system import (
     Wakeup,
     keep_freed_memory,
@@ -82,7 +82,6 @@ from p2p.storage.store import Store
 from p2p.storage.syncing import SyncThread
 from p2p.storage.unnamed import adopt, mark_disposable, review_earlier, unmark, unnamed_folder
 from p2p.storage.votes import VoteStore
-from p2p.transport import keys
 from p2p.transport.addresses import HostPort, parse_address, resolve
 from p2p.transport.interface import Transport
 from p2p.transport.keys import DEFAULT_CLUSTER, KeySet, default_directory
@@ -469,188 +468,3 @@ class LateSeeds(Timer):
         for name in self._found:
             with suppress(NameNotResolved):
                 self._found[name] = str(resolve(parse_address(name)))
-
-
-# -- key file -------------------------------------------------------------------------------------------
-#
-# A running peer reads `keys.json` again when it has changed, so that keys can be replaced without a stop.
-#
-# An unusable file is logged and ignored. That is a damaged file, or one with another ring key, which requires
-# restarting all peers.
-
-LOOK_EVERY_S = 2.0
-
-
-@dataclass(eq=False, repr=False)
-class KeyFile(Timer):
-    """A service that reloads the key file. It handles no messages.
-
-    Args:
-        directory: It contains `keys.json`.
-        held: This peer has read these keys there.
-        take: It is given the keys that are valid from now on.
-    """
-
-    _directory: Path
-    _held: KeySet
-    _take: Callable[[KeySet], None]
-    _log: Callable[[str], None]
-
-    def __post_init__(self) -> None:
-        self._state = self._look()
-
-    def tick(self, now: float) -> Sequence[Effect]:
-        """See `Service.tick`."""
-        self.due_at = now + LOOK_EVERY_S
-        state = self._look()
-        if state not in (self._state, None):  # while it is moved away, what was read counts
-            self._state = state
-            self._read()
-        return ()
-
-    def _look(self) -> tuple[int, int, int] | None:
-        try:
-            found = os.stat(self._directory / keys.KEY_FILE)
-        except OSError:
-            return None
-        return found.st_ino, found.st_mtime_ns, found.st_size
-
-    def _read(self) -> None:
-        try:
-            found = keys.load(self._directory, self._held.cluster)
-        except PeerError as error:
-            self._log(f"the keys have changed and cannot be used: {error}")
-            return
-        if found.ring != self._held.ring or not found.may_serve:
-            self._log("the keys are now those of another ring: they apply after a restart")
-        elif found != self._held:
-            self._held = found
-            self._take(found)
-            self._log("the keys have changed, and apply from now on")
-
-
-# -- known peers ----------------------------------------------------------------------------------------
-#
-# The addresses of the other members, saved for the next start.
-#
-# A peer that restarts on its data directory also tries these addresses, even without `--join`. Otherwise the
-# first peer of a ring would come back alone and act as a second cluster until another peer found it.
-#
-# `peers.json` is stored next to `node.json`. It is synced, because after a power cut it tells how many clocks
-# must be compared before anything expires (`p2p.core.ring_clock`). What cannot be read of it is ignored.
-
-FILE = "peers.json"
-FORMAT = 1
-MAX_PEERS = 16
-MAX_FILE_BYTES = 64 << 10
-WAIT_S = 1.0
-"""Members come and go several at a time."""
-
-
-def known_peers(directory: Path) -> tuple[str, ...]:
-    """Return the addresses saved before the restart. None of them needs resolving."""
-    try:
-        with (directory / FILE).open(encoding="utf-8") as file:
-            found = json.loads(file.read(MAX_FILE_BYTES))
-    except (OSError, ValueError, RecursionError):
-        return ()
-    addresses = found.get("addresses") if isinstance(found, dict) and found.get("format") == FORMAT else None
-    if not isinstance(addresses, list):
-        return ()
-    return tuple(address for address in addresses[:MAX_PEERS] if _is_usable(address))
-
-
-def _is_usable(address: object) -> bool:
-    try:
-        return isinstance(address, str) and address != "" and bool(ip_address(parse_address(address).host))
-    except (BadAddress, ValueError):
-        return False
-
-
-class KnownPeers(Timer):
-    """A service that saves the members' addresses. It handles no messages.
-
-    Args:
-        directory: It is the peer's data directory.
-        swim: It is only read.
-    """
-
-    def __init__(self, directory: Path, swim: Swim, log: Callable[[str], None]) -> None:
-        self._path = directory / FILE
-        self._swim = swim
-        self._log = log
-        self._noted = known_peers(directory)
-        self.due_at = inf
-
-    def hear(self, _event: Event, now: float) -> Sequence[Effect]:
-        """See `Service.hear`."""
-        self.due_at = min(self.due_at, now + WAIT_S)
-        return ()
-
-    def tick(self, _now: float) -> Sequence[Effect]:
-        """See `Service.tick`."""
-        self.due_at = inf
-        # Keep departed members too, last: all may have been stopped one after another.
-        others = [member for member in self._swim.view if member.id != self._swim.me.id]
-        others.sort(key=lambda member: not member.status.in_ring)
-        addresses = tuple(dict.fromkeys(member.address for member in others))[:MAX_PEERS]
-        if addresses and set(addresses) != set(self._noted):
-            self._write(addresses)
-        return ()
-
-    def _write(self, addresses: tuple[str, ...]) -> None:
-        try:
-            write_durably(self._path, json.dumps({"format": FORMAT, "addresses": addresses}) + "\n")
-        except OSError as error:
-            self._log(f"{self._path} cannot be written: {error.strerror}")
-        self._noted = addresses
-
-
-# -- machine load ---------------------------------------------------------------------------------------
-#
-# How busy a peer's machine is.  Linux only; elsewhere there are no figures.
-
-PAUSE_S = 1.0
-_IDLE_FIELDS = slice(3, 5)  # of the first line of /proc/stat: idle, iowait
-_OWN_FIELDS = 8  # the guest times behind them are counted twice
-
-
-class MachineLoad:
-    """Reads the figures when they are asked for, at most once a second.
-
-    Args:
-        root: It contains `proc` and `sys`.
-    """
-
-    def __init__(self, root: str = "/") -> None:
-        self._root = root
-        self._read_at = -inf
-        self._ticks = (0, 0)
-        self._figures: dict[str, int] = {}
-        self._read()
-
-    def counters(self) -> dict[str, int]:
-        """Return the busy share of all cores since the reading before, and the memory."""
-        if time.monotonic() - self._read_at >= PAUSE_S:
-            self._read_at = time.monotonic()
-            self._read()
-        return self._figures
-
-    def _read(self) -> None:
-        try:
-            ticks = [int(word) for word in self._first_line("stat")[1:][:_OWN_FIELDS]]
-            total_bytes = int(self._first_line("meminfo")[1]) << 10
-        except (OSError, ValueError, IndexError):
-            return
-        (all_before, idle_before), self._ticks = self._ticks, (sum(ticks), sum(ticks[_IDLE_FIELDS]))
-        passed = self._ticks[0] - all_before
-        idle = self._ticks[1] - idle_before
-        self._figures = {
-            "cpu_permille": min(1000, max(0, round(1000 * (passed - idle) / max(1, passed)))),
-            "memory_bytes": total_bytes,
-            "memory_free_bytes": min(total_bytes, available_memory_bytes(self._root)),
-        }
-
-    def _first_line(self, name: str) -> list[str]:
-        with open(os.path.join(self._root, "proc", name), encoding="ascii") as file:
-            return file.readline().split()

@@ -31,7 +31,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from contextvars import Context, copy_context
 from dataclasses import dataclass, field, replace
-from functools import cached_property, partial
+from functools import cached_property
 from importlib import import_module
 from itertools import compress, count
 from operator import itemgetter
@@ -43,9 +43,9 @@ from xxhash import xxh3_128
 from mapreduce.errors import JobDefinitionError
 from mapreduce.extensions.calls import call_mapper
 from mapreduce.extensions.calls.call_writer import Beginnings, CallWriter, Pickled
+from mapreduce.extensions.calls.large_globals import ProgramStream
 from mapreduce.extensions.calls.large_values import LargeValue, LargeValues
 from mapreduce.extensions.calls.objects.registry import Registry
-from mapreduce.extensions.calls.pickle_pieces import LARGE_BYTES, Piece, PieceWriter, unpickler_of
 from mapreduce.extensions.calls.pickling import CallPickler, Table, is_named
 from mapreduce.extensions.calls.program_changes import ProgramSnapshot
 from mapreduce.packing.specs.given_records import Records
@@ -54,7 +54,6 @@ from mapreduce.packing.user_code.code import MAIN, Code, is_loading
 from mapreduce.packing.user_code.code_packing import pack
 from mapreduce.packing.user_code.pickles import new_stream
 from mapreduce.packing.user_code.revised.revisions import Revision, key_of, own_hash_seed, with_revision
-from mapreduce.packing.user_code.state import incomplete
 from mapreduce.packing.user_code.state.bytecode import uses_of
 from mapreduce.packing.user_code.state.capture import Capture
 from mapreduce.packing.user_code.state.definitions import closed_values, module_of
@@ -69,7 +68,6 @@ from mapreduce.packing.user_code.state.shared_memory import (
     shared_objects,
     shares_memmaps,
 )
-from mapreduce.plan import OWN_SIDE_FILE
 from mapreduce.planned import Keep, PlannedJob, PlannedStep
 from mapreduce.reports.report.waits import Wait
 from mapreduce.system.difference_rule import Difference, report
@@ -373,60 +371,6 @@ def _report_shared_arrays(capture: Capture) -> None:
     if any(getattr(array, "mode", "") != "r+" for array in shared):
         finding = "workers make their own copy of a module's array in shared memory"
         report(Difference(finding, "return values instead, or set its flags.writeable to False"))
-
-
-# -- large globals --------------------------------------------------------------------------------------
-#
-# Moves the large parts of a program's pickle into the store that holds large arguments.
-#
-# What remains is a small *incomplete* pickle (`mapreduce.packing.user_code.state.incomplete`). The names in a
-# job's pickle decide which modules and packages travel, so it lists those of the parts that have left.
-
-MAX_INLINE_BYTES = 4 << 20  # of code and small objects; up to here, all their words stay visible
-
-
-class ProgramStream(PieceWriter):
-    """The file into which a program is pickled. `pickled` is what `getvalue` has returned."""
-
-    def __init__(self, store: LargeValues) -> None:
-        super().__init__(store, lingers=False)  # the former values of a global would fill the disk
-        self.pickled = b""
-        self._inline_bytes = 0
-        self._names: set[str] = set()
-
-    def cut(self) -> None:
-        """End the present piece."""
-        from mapreduce.packing.user_code.imported_names import deciding_strings  # workers need not import it
-
-        fits = self._inline_bytes + len(self._pending) <= MAX_INLINE_BYTES
-        if fits or len(self._pending) < LARGE_BYTES:
-            self._inline_bytes += len(self._pending)
-            self.pieces.append(bytes(self._pending))
-            self._pending.clear()
-        else:
-            self._names |= deciding_strings(self._pending)
-            super().cut()
-
-    def getvalue(self) -> bytes:
-        """End the pickle and return it; it is incomplete if it has large parts."""
-        self.cut()
-        if self.large:
-            self.pickled = incomplete.pickle_of(partial(_opened, self.pieces, sorted(self._names)))
-        else:
-            self.pickled = self.whole()
-        return self.pickled
-
-    def whole(self) -> bytes:
-        """Return the pickle with its large parts in it."""
-        files = {}
-        for value in self.large:
-            with open(value.path, "rb") as file:
-                files[value.digest] = file.read()
-        return b"".join(piece if isinstance(piece, bytes) else files[piece] for piece in self.pieces)
-
-
-def _opened(pieces: Sequence[Piece], _names: Sequence[str], side_files: Mapping[str, str]) -> object:
-    return unpickler_of(pieces, lambda digest: side_files[OWN_SIDE_FILE + digest]).load()
 
 
 # -- variable versions ----------------------------------------------------------------------------------

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from p2p.cli import cli
 from p2p.errors import KeysUnusable
 from p2p.messages.roles import Role
-from p2p.process.runner import LOOK_EVERY_S, KeyFile
+from p2p.process.key_file import LOOK_EVERY_S, KeyFile
 from p2p.transport import keys
 from p2p.transport.addresses import HostPort
 from p2p.transport.interface import LinkFailed, StrangerRefused

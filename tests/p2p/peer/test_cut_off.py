@@ -17,7 +17,7 @@ from p2p.messages.wire import PROTOCOL_VERSION, WireFormat
 from p2p.peer.cut_off import CUT_OFF, LASTS_S, MAX_HEARD, OtherReleases
 from p2p.peer.loop import JOIN_PATIENCE_S, Peer
 from p2p.peer.message_table import KINDS
-from p2p.process.runner import FILE, MAX_PEERS, KnownPeers, known_peers
+from p2p.process.known_peers import FILE, MAX_PEERS, KnownPeers, known_peers
 from tests.p2p.peer.test_peer import WIRE, Asker, World
 from tests.p2p.power import Power
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from p2p.process.runner import MachineLoad
+from p2p.process.machine_load import MachineLoad
 
 
 def test_the_busy_share_is_that_since_the_reading_before(tmp_path: Path) -> None:

@@ -15,13 +15,13 @@ from xxhash import xxh3_128_digest
 from mapreduce.records.inputs.partial_files import BlockDamaged, Pieces, pieces_path
 from mapreduce.system.link_names import file_of
 from p2p.blocks import RingPath, attempt_of
-from p2p.peer.engine import space_counters
 from p2p.storage.block_headers import header_in_order
 from p2p.storage.linked_blocks import Linking
 from p2p.storage.pieces import pieces_here
 from p2p.storage.segments import FILE_STAGE, describing, is_job, parse_header
 from p2p.storage.store import Store
 from p2p.storage.suspects import MARK, leave_mark
+from p2p.storage.usage import space_counters
 from tests.p2p.storage.test_power_cuts import Slow
 
 JOB = "c" * 16

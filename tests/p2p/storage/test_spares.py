@@ -9,11 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from p2p.peer.engine import largest_jobs, space_counters
 from p2p.storage.entries import WHOLE
 from p2p.storage.segments import FILE_STAGE, whole_output
 from p2p.storage.spares import Spares
 from p2p.storage.store import Store
+from p2p.storage.usage import largest_jobs, space_counters
 
 JOBS = [digit * 32 for digit in "abc"]
 

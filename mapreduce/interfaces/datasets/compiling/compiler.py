@@ -7,11 +7,10 @@ from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from mapreduce.context import task
 from mapreduce.interfaces.datasets.chain_outputs import Gives
 from mapreduce.interfaces.datasets.chain_stages import Stage
 from mapreduce.interfaces.datasets.chains import Chain, PicklingReducer, TableChain
@@ -25,6 +24,13 @@ from mapreduce.interfaces.datasets.compiling.flows import (
     has_columns,
     is_plain_file,
     only_adds_paths,
+)
+from mapreduce.interfaces.datasets.compiling.ordered_flows import (
+    WITH_PATHS,
+    WITHOUT_PATHS,
+    as_one_task_of_items,
+    needs_all_rows,
+    reduces_all_keys,
 )
 from mapreduce.interfaces.datasets.compiling.step_table import StepTable
 from mapreduce.interfaces.datasets.divisibility import hinders_cache, hinders_fallback
@@ -53,7 +59,7 @@ from mapreduce.interfaces.datasets.verb_functions import counted
 from mapreduce.interfaces.datasets.verdicts import verdict_of
 from mapreduce.job import TotalOrder
 from mapreduce.job_checks import check_step
-from mapreduce.own_inputs import Items, Window
+from mapreduce.own_inputs import Window
 from mapreduce.packing.specs.repeatable import may_repeat
 from mapreduce.packing.specs.whole_tasks import ONE_REPARTITION, inherited
 from mapreduce.plan import SPREAD_TASKS
@@ -643,46 +649,3 @@ def _is_picked(end: Node) -> bool:
         return node.parents if isinstance(node, Kept | United | Deferred | Either) else ()
 
     return any(node.picks_rows for node in in_order([end], sources))
-
-
-# -- ordered flows --------------------------------------------------------------------------------------
-#
-# Gathers the rows for a function with state into one task, and spreads them again behind it.
-#
-# `running.marked_state` says which functions those are.
-
-
-def needs_all_rows(node: Node) -> bool:
-    """Whether a node's function of rows has state."""
-    return not isinstance(node, Grouped) and _is_marked(node)
-
-
-def reduces_all_keys(node: Node) -> bool:
-    """Whether a node's reducer has state."""
-    return isinstance(node, Grouped) and _is_marked(node)
-
-
-def _is_marked(node: Node) -> bool:
-    return bool(node.definitions) and node.definitions[0].needs_all_rows
-
-
-def as_one_task_of_items(flow: Flow) -> Flow | None:
-    """Return a flow of bare items with one task, which needs no shuffle; None for any other flow."""
-    if flow.read is None or flow.read.inputs.items is None or flow.stages:
-        return None
-    values = flow.read.inputs.items.values
-    inputs = replace(flow.read.inputs, items=Items(values, max(1, len(values))), is_one_task=True)
-    return replace(flow, read=replace(flow.read, inputs=inputs), is_gathered=True)
-
-
-def _paired_with_path(row: Any) -> tuple[str, Any]:
-    return task.input_path, row
-
-
-def _restoring_paths(rows: Iterator[Any]) -> Iterator[Any]:
-    for task.input_path, row in rows:
-        yield row
-
-
-WITH_PATHS = Stage(Call("map", _paired_with_path, label="with_path()", is_ours=True))
-WITHOUT_PATHS = Stage(Call("fold", _restoring_paths, label="without_path()", is_ours=True))

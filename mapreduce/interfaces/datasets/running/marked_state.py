@@ -1,6 +1,6 @@
 """Gives a dataset's function with state all its rows in one task; `mapreduce.tasks.state` has the theory.
 
-Its `Definition` gets the mark `needs_all_rows`, and `compiling.compiler` gathers its rows. That happens:
+Its `Definition` gets the mark `needs_all_rows`, and `compiling.ordered_flows` gathers its rows. That happens:
 
 - after a worker has seen the state, and the job then runs again;
 - at once for threads or async, if the code shows a container or a counter: one process keeps all threads.

@@ -1,7 +1,7 @@
 """A job's pickle whose large values are stored in side files. It cannot be opened before these arrive.
 
 It is the pickle of a function from the side files' paths to the job, with a mark behind its end. Only direct
-calls have such jobs (`mapreduce.extensions.calls.programs`).
+calls have such jobs (`mapreduce.extensions.calls.large_globals`).
 
 Shell: makes pickles that read files when they are opened.
 """

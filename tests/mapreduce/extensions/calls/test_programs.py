@@ -11,7 +11,7 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.extensions.calls import pickle_pieces, programs
+from mapreduce.extensions.calls import large_globals, pickle_pieces, programs
 from mapreduce.extensions.calls.large_values import LargeValues
 from mapreduce.extensions.calls.pickle_pieces import unpickler_of
 from mapreduce.extensions.calls.programs import Packer, Series
@@ -180,8 +180,8 @@ def test_a_large_global_leaves_the_code_and_is_stored_once_for_all_programs(stor
 
 
 def test_the_modules_that_a_stored_global_needs_are_still_found(store, monkeypatch):
-    monkeypatch.setattr(programs, "MAX_INLINE_BYTES", 0)
-    stream = programs.ProgramStream(store)
+    monkeypatch.setattr(large_globals, "MAX_INLINE_BYTES", 0)
+    stream = large_globals.ProgramStream(store)
     table = [*(f"word{number}" for number in range(50_000)), pytest.ExitCode.OK]
     pickle.dump(table, stream, protocol=5)
     pickled = stream.getvalue()

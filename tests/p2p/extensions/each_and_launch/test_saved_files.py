@@ -19,8 +19,8 @@ from p2p.client.resubmitting.resubmission import Resubmission
 from p2p.extensions.each_and_launch.cli import launch, launch_files
 from p2p.extensions.each_and_launch.client.snapshots import LaunchSnapshot, Saved
 from p2p.files.catalogue import Catalogue
+from p2p.files.saved_files import saved_bytes
 from p2p.messages.entries import Entry
-from p2p.peer.parts import saved_bytes
 from p2p.transport.keys import Token, generate
 from p2p.transport.zmq_sockets import new_key_pair
 

@@ -3,7 +3,7 @@
 ::
 
     worker ──► kernel ──► server ─────────────► peer's loop ──► client: names, listings, blocks
-                          `server`       pipe   `mounts`    └─► other peers: blocks (`relay`)
+                          `file_system`  pipe   `mounts`    └─► other peers: blocks (`relay`)
                           `names`, `blocks`
                           `cache` on disk
 

@@ -12,7 +12,7 @@ broken     the folder has cancelled all unsettled attempts   starting, with a ne
 =========  ================================================  ===============================================
 
 *No result relies on a failed read.* A living server gives no false error
-(`p2p.extensions.shares.peer.readonly.server`), but without one `exists` says False. So after each look
+(`p2p.extensions.shares.peer.readonly.file_system`), but without one `exists` says False. So after each look
 the folder asks the server, and the look counts only if the same server answers, and has not `Failed` before.
 It has then lived through all that the look covers. A worker stays in the mounts that it has joined, so a new
 server gets attempts only once all older workers have ended.

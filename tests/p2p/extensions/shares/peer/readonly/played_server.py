@@ -13,8 +13,9 @@ from zlib import crc32
 
 from membership.bounds import NodeId
 from p2p.extensions.shares.peer.readonly import pipe as p
+from p2p.extensions.shares.peer.readonly.file_system import FileSystem
 from p2p.extensions.shares.peer.readonly.kernel import ROOT, Op, Request, forget_node, store
-from p2p.extensions.shares.peer.readonly.server import FileSystem, sources_for
+from p2p.extensions.shares.peer.readonly.server import sources_for
 from p2p.messages import readonly as r
 
 DATA = r.ReadonlyPath(b"data", is_folder=True)

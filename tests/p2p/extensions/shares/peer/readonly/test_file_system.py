@@ -200,7 +200,7 @@ def test_a_forgotten_node_is_not_withdrawn(network: Network) -> None:
 def test_the_kernel_is_told_to_drop_the_oldest_files_unless_they_are_open(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("p2p.extensions.shares.peer.readonly.server.MAX_FILE_NODES", 2)
+    monkeypatch.setattr("p2p.extensions.shares.peer.readonly.file_system.MAX_FILE_NODES", 2)
     network.files = {b"data/%d" % number: b"x" for number in range(4)}
     [server] = network.start("a")
     server.open(b"data/0")
