@@ -411,7 +411,7 @@ def test_examples_use_what_users_have() -> None:
 
 def test_only_the_transport_knows_of_zeromq() -> None:
     knowing = {name for name in MODULES for found in imports(name) if found.module.partition(".")[0] == "zmq"}
-    assert knowing <= {f"p2p.transport.zmq_{part}" for part in ("inboxes", "sockets", "transport")}
+    assert knowing <= {f"p2p.transport.zmq_{part}" for part in ("sockets", "transport")}
 
 
 def test_code_in_a_users_process_does_not_import_secrets() -> None:

@@ -158,7 +158,7 @@ def _reading(stored: FileRange, part: HeldPart, style: str) -> Iterator[Delivere
 #
 # A reader must be able to verify each block alone, so the record's digest of the whole part is not enough.
 #
-# This module reads files.
+# This section reads files.
 
 
 def block_digests(part: FileRange, digest: bytes, block_bytes: int) -> Iterator[bytes]:

@@ -311,7 +311,7 @@ class NameWriting:
 # `LARGE_BYTES` and twice its size after the last compaction. Claims read at start last at most another
 # `CLAIM_S`. A line without a put keeps only the version of a claim that has ended.
 #
-# This module reads, writes and syncs a file.
+# This section reads, writes and syncs a file.
 
 LARGE_BYTES: Final = 256 << 10
 

@@ -217,7 +217,7 @@ class SegmentChecks:
 #
 # *Why damage cannot spread.* The new segment is built from the very bytes that were compared.
 #
-# This module reads files.
+# This section reads files.
 
 CHUNK_BYTES: Final = 64 << 10
 MAX_FAILED_READS: Final = 3  # each may stall the disk

@@ -605,7 +605,7 @@ class Store(SegmentIndex):
 # A map task's file holds all partitions, but this peer may store only some, as when its disk is tight. If it
 # needs less than `LEAST_NEEDED` of the file, it copies those bytes, since the rest would waste space.
 #
-# This module writes files.
+# This section writes files.
 
 LEAST_NEEDED: Final = 7 / 8
 
@@ -661,7 +661,7 @@ def adopt(path: str, header: bytes, parsed: Header, segment: str) -> bool:
 # minute of them at most, so it may be acknowledged first: a power cut within `DELAY_S` costs only that. A
 # tape that is dropped sooner is never synced.
 #
-# This module opens files. Time comes in as `now`.
+# This section opens files. Time comes in as `now`.
 
 DELAY_S: Final = 10.0
 # A sync that some peer waits for queues behind at most so many, and each holds a descriptor.

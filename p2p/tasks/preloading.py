@@ -374,7 +374,7 @@ def _libraries(modules: Sequence[str], code: JobImports) -> frozenset[str]:
 # Libraries read variables when they are imported, so a job's variables are part of its template's name. That
 # is for limits on threads only: any other value may be a secret, which must not outlive its job.
 #
-# This module reads the source files of jobs, and lists the peer's packages.
+# This section reads the source files of jobs, and lists the peer's packages.
 
 # Larger code is not searched, as that would hold up the peer's loop.
 MAX_CODE_BYTES = 4 << 20

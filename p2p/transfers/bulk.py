@@ -719,7 +719,7 @@ class Bulk:
 # A chunk is read by its offset, from files that it opens itself. So several threads can read and compress the
 # chunks of one transfer, and a transfer that ends has nothing to close.
 #
-# This module reads files.
+# This section reads files.
 
 
 class Chunk(NamedTuple):

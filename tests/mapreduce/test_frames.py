@@ -26,7 +26,7 @@ for threshold in range(1, 30):
 # The callback stands for a finalizer that lets the watched thread run, and the thread then frees its frames.
 WITH_ENDING_THREAD = """
 import gc, threading
-from mapreduce.extensions.calls import script_waits
+from mapreduce.extensions.calls import intake
 from mapreduce.packing.user_code.state.script_code import running_frames
 
 def wait(started, may_end, depth):
@@ -41,7 +41,7 @@ def end_thread(*_):
         thread.join()
 
 threading.main_thread = lambda: thread
-script_waits._LIBRARIES = ("__main__.",)
+intake._LIBRARIES = ("__main__.",)
 for threshold in range(1, 80):
     started, may_end = threading.Event(), threading.Lock()
     may_end.acquire()
@@ -75,7 +75,7 @@ assert not gc.isenabled()
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("walk", ["list(running_frames())", "script_waits.wait_of_main_thread()"])
+@pytest.mark.parametrize("walk", ["list(running_frames())", "intake.wait_of_main_thread()"])
 def test_a_thread_that_ends_while_its_stack_is_read_causes_no_crash(walk: str) -> None:
     subprocess.run([sys.executable, "-c", WITH_ENDING_THREAD.format(walk=walk)], check=True, timeout=60)
 

@@ -114,7 +114,7 @@ def chosen(parts: Mapping[str, Part], words: Sequence[str]) -> dict[str, Part]:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Run the parts named on the command line; return 1 if one fails."""
+    """Run the parts named on the command line; return 0 if all have passed on the present files."""
     parser = argparse.ArgumentParser(
         prog="python -m tools.release.check",
         description=__doc__,
@@ -138,9 +138,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     began_at = time.monotonic()
     failed = check.run(missing)
     print(f"ended after {(time.monotonic() - began_at) / 60:.0f} min")
+    left = check.missing()
     if failed:
-        print(f"FAILED: {' '.join(failed)}\nThe same command repeats these, and what changes meanwhile.")
-    return 1 if failed else 0
+        print(f"FAILED: {' '.join(failed)}")
+    if changed := [name for name in left if name not in failed]:
+        print(f"changed meanwhile: {' '.join(changed)}")
+    return 1 if left else 0
 
 
 if __name__ == "__main__":

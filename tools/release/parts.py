@@ -1,4 +1,8 @@
-"""The parts of the release check: the command of each, and the files whose change makes it run again."""
+"""The parts of the release check: the command of each, and the files whose change makes it run again.
+
+Most parts cover the whole product. Those that try another engine, platform or library cover only the code
+that is particular to it, since the others run the rest.
+"""
 
 from __future__ import annotations
 
@@ -8,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from posixpath import basename, dirname
 
+from tools.release.__main__ import TESTS
 from tools.release.compat.releases import PREVIOUS_COMMIT
 from tools.release.environments import ROOT
 
@@ -31,7 +36,7 @@ _PYTHON = (sys.executable, "-m")
 _PYTEST = ("bash", ".ci/on-quick-disk", *_PYTHON, "pytest", "-q", "-m", "slow", "--durations", "10")
 _PRODUCT = ("membership", "mapreduce", "p2p", "pyproject.toml")
 _COMPILED = ("*.c", "*.h", "mapreduce/records/compiled", "pyproject.toml")
-_BACKENDS = ("mapreduce/extensions/backends", "tools/checks/engines")
+_BACKENDS = ("mapreduce/extensions/backends", "tests/mapreduce/extensions/backends", "tools/checks/engines")
 _MANUAL = ("docs", "README.md")
 # It uses one core, and fails by itself before 20 minutes have passed.
 _MUTANTS = ("mutants", "--since", PREVIOUS_COMMIT, "--strict", "--count", "40")
@@ -58,17 +63,15 @@ _ON_NEWEST_PYTHON = (
 PARTS = {
     "gate": Part(("bash", ".ci/run"), ["."], is_alone=True),  # it makes the environment
     "system": Part(("bash", ".ci/system-packages"), [".ci/system-packages"], is_alone=True),
-    "mutants": Part((*_PYTHON, "tools.simulation", *_MUTANTS), (*_PRODUCT, "tools/checks/mutation")),
+    "mutants": Part((*_PYTHON, "tools.simulation", *_MUTANTS), (*_PRODUCT, "tools/checks/mutation", "tests")),
     "newest": Part(
         ("bash", ".ci/newest-python", "-n", "0", "-m", "not slow or guarantee or pinned", *_ON_NEWEST_PYTHON),
-        ("mapreduce", "p2p/public", "pyproject.toml", ".ci/newest-python", *_ON_NEWEST_PYTHON),
+        (*_PRODUCT, ".ci/newest-python", *_ON_NEWEST_PYTHON),
     ),
-    "programs": Part((*_PYTHON, "tools.release.compat", "programs"), ("mapreduce", "tools/release/compat")),
+    "programs": Part((*_PYTHON, "tools.release.compat", "programs"), (*_PRODUCT, "tools/release/compat")),
     "table": Part((*_PYTHON, "tools.chaos", "table", "--runs", "1"), (*_PRODUCT, "tools/chaos")),
     "chaos": Part((*_PYTHON, "tools.chaos", "ci"), (*_PRODUCT, "tools/chaos")),
-    "packages": Part(
-        (*_PYTHON, "tools.release"), (*_COMPILED, "tools/release", "tests/test_installation.py")
-    ),
+    "packages": Part((*_PYTHON, "tools.release"), (*_PRODUCT, "tools/release", *TESTS)),
     "spark": Part((*_PYTHON, "tools.checks.engines", "spark"), _BACKENDS),
     "ray": Part((*_PYTHON, "tools.checks.engines", "ray"), _BACKENDS),
     "dask": Part((*_PYTHON, "tools.checks.engines", "dask"), (*_PRODUCT, *_BACKENDS)),
@@ -91,9 +94,10 @@ def slow_tests() -> dict[str, Part]:
     sources = {
         path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py")
     }
-    imported = set(re.findall(r"from (tests[\w.]+) import", "".join(sources.values())))
+    imports = " ".join(re.findall(r"from tests\b.*", "".join(sources.values())))
+    imported = {f"{name}.py" for name in re.findall(r"\btest_\w+", imports)}
     tests = {file for file in sources if basename(file).startswith("test_")}
-    helpers = [file for file in sources if file not in tests or file[:-3].replace("/", ".") in imported]
+    helpers = [file for file in sources if file not in tests or basename(file) in imported]
     shared = (*_PRODUCT, "tools", ":!tools/*.md", "tests/stored", "tests/scenarios", *sorted(helpers))
     folders: dict[str, list[str]] = {}
     for file in sorted(tests):

@@ -5,7 +5,7 @@ Theory of operation
 *Plain data* are numbers, texts, containers, arrays, iterators and the attributes of the user's own objects
 (`plain_data`). A library's object, such as a model or a client, is not looked into. A worker takes a
 `data_snapshot` of the plain data that each function reaches. It *looks* again after 1, 2, 4, … rows, after
-each slow row, and at a task's end (`task_watch`). Each change is a load, a login or state (`judging`).
+each slow row, and at a task's end (`task_watch`). Each change is a load, a login or state (`function_watch`).
 
 Loads and logins stay in the worker. What becomes of state depends on the program (`watched_functions`):
 

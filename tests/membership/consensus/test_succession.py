@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from membership.consensus.effects import QuorumLost, QuorumRegained, RegisterEffect, Report
 from membership.consensus.messages import Born
-from membership.consensus.proposer import QuorumWatch
+from membership.consensus.proposer import QuorumWatch, Succession
 from membership.consensus.register import Group, GroupPlace, Record
-from membership.consensus.succession import Succession
 from membership.consensus.tally import Tally
 from tests.membership.bench import KEY, acceptor, members
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from membership.bounds import NodeId
 from membership.consensus.messages import Accept, Birth, Promise, Unborn
+from membership.consensus.proposer import Succession
 from membership.consensus.register import NO_BALLOT, Ballot, Group, GroupPlace, Record
-from membership.consensus.succession import Succession
 from membership.consensus.tally import Tally
 from tests.membership.bench import KEY, acceptor, members
 

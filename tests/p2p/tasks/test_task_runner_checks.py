@@ -22,12 +22,10 @@ from mapreduce.tasks.parent.loads import Load
 from membership.bounds import NodeId
 from p2p.storage.job_files import JobFiles, OpenedJob
 from p2p.storage.store import Store
-from p2p.tasks import dispatcher
 from p2p.tasks import runner as task_runner
-from p2p.tasks.dispatcher import MAX_CHECKERS
 from p2p.tasks.events import Checked
 from p2p.tasks.order_queues import MAX_CHECKS, Run
-from p2p.tasks.runner import TaskRunner
+from p2p.tasks.runner import MAX_CHECKERS, TaskRunner
 from tests.mapreduce.fake_swarm import plan
 
 SLOTS = 2
@@ -87,7 +85,7 @@ class HeldAttempts(ChildPool):
 def runner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[TaskRunner]:
     monkeypatch.setattr(task_runner, "ChildPool", HeldAttempts)
     monkeypatch.setattr("p2p.tasks.idle_children.KEEP_IDLE_S", 0.0)
-    monkeypatch.setattr(dispatcher, "ANOTHER_CHECKER_S", 0.0)
+    monkeypatch.setattr(task_runner, "ANOTHER_CHECKER_S", 0.0)
     files = JobFiles(str(tmp_path / "jobs"))
     with closing(files):
         store = Store(str(tmp_path / "store"))
@@ -238,7 +236,7 @@ def test_an_attempt_that_was_cancelled_behind_another_is_ended_when_it_runs(runn
 
 def test_children_without_news_are_looked_at_only_after_an_order_or_a_while(runner, monkeypatch):
     looks, clock = [], SimpleNamespace(now=time.monotonic())
-    for module in (task_runner, dispatcher):
+    for module in (task_runner, task_runner):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: clock.now))
     monkeypatch.setattr(HeldAttempts, "has_news", lambda _: False)
     monkeypatch.setattr(HeldAttempts, "wait", lambda *_: looks.append(clock.now) or ())

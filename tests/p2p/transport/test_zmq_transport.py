@@ -16,7 +16,7 @@ import zmq
 
 from p2p.errors import LibraryTooOld, SelfTestFailed
 from p2p.messages.roles import Role
-from p2p.transport import zmq_inboxes, zmq_sockets, zmq_transport
+from p2p.transport import zmq_sockets, zmq_transport
 from p2p.transport.addresses import HostPort
 from p2p.transport.interface import IN_USE_S, HungUp, LinkFailed
 from p2p.transport.keys import generate
@@ -96,7 +96,7 @@ def test_a_doorman_who_lets_everybody_in_keeps_the_transport_from_opening(
     def kind_judge(request: list[bytes], _users: object) -> Verdict:
         return Verdict([request[0], request[1], b"200", b"OK", b"peer", b""], Role.PEER, "")
 
-    monkeypatch.setattr(zmq_inboxes, "judge", kind_judge)
+    monkeypatch.setattr(zmq_transport, "judge", kind_judge)
     with pytest.raises(SelfTestFailed, match="a random key was let in"):
         ZmqTransport(KEYS, listen=LOOPBACK)
 
@@ -118,8 +118,8 @@ def test_an_inbox_whose_domain_was_forgotten_keeps_the_transport_from_opening(
 def test_a_doorman_who_does_not_answer_keeps_the_transport_from_opening(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(zmq_inboxes, "judge", lambda _request, _users: None)
-    monkeypatch.setattr(zmq_inboxes, "SELF_TEST_LIMIT_S", 0.2)
+    monkeypatch.setattr(zmq_transport, "judge", lambda _request, _users: None)
+    monkeypatch.setattr(zmq_transport, "SELF_TEST_LIMIT_S", 0.2)
     with pytest.raises(SelfTestFailed, match="not clearly refused"):
         ZmqTransport(KEYS, listen=LOOPBACK)
 
@@ -270,7 +270,8 @@ def test_a_transport_that_is_dropped_open_closes_its_sockets(deaf_address: str) 
     code = f"""
 import gc, os
 from p2p.transport.keys import generate
-from p2p.transport.zmq_transport import ZmqTransport, new_key_pair
+from p2p.transport.zmq_sockets import new_key_pair
+from p2p.transport.zmq_transport import ZmqTransport
 keys = generate("test", new_key_pair)
 def descriptors_after_one():
     transport = ZmqTransport(keys)

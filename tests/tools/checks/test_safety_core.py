@@ -32,4 +32,5 @@ def test_a_new_safety_argument_joins_the_mutation_check_by_itself(
     texts = {"a": "Why it is safe", "b": "*Safety.*", "c": "Why these values", "d": "Theory", "folder/e": ""}
     for name, text in texts.items():
         (tmp_path / f"p2p/{name}.py").write_text(f'"""A title.\n\n{text}"""\ndef f(x):\n    return x + 1\n')
-    assert core.safety_core(tmp_path) == ["p2p/a.py", "p2p/b.py", "p2p/folder/e.py"]
+    (tmp_path / "p2p/section.py").write_text("# -- a section\n#\n# *Safety.*\ndef f(x):\n    return x + 1\n")
+    assert core.safety_core(tmp_path) == ["p2p/a.py", "p2p/b.py", "p2p/folder/e.py", "p2p/section.py"]

@@ -1,7 +1,8 @@
 """Finds the safety core: the modules that `tools.simulation mutants` looks at unless it is given others.
 
-A module belongs to it if its docstring has a *safety argument*: a heading or paragraph that begins with
-"Safety" or "Why", such as "Why it is safe". An argument in an `__init__.py` covers the modules beside it.
+A module belongs to it if its docstring, or the comment that opens a section, has a *safety argument*: a
+heading or paragraph that begins with "Safety" or "Why", such as "Why it is safe". An argument in an
+`__init__.py` covers the modules beside it.
 """
 
 from __future__ import annotations
@@ -41,7 +42,6 @@ SUPPORTING = (
     "membership/consensus/proposer.py",
     "membership/consensus/registers.py",
     "membership/consensus/roll_call.py",
-    "membership/consensus/succession.py",
     "membership/consensus/tally.py",
     "p2p/core/registers.py",
     "p2p/files/absences.py",
@@ -83,6 +83,8 @@ def safety_core(root: Path) -> list[str]:
 
 
 def _has_argument(source: str) -> bool:
+    if _ARGUMENT.search(re.sub(r"(?m)^# ?", "", "\n".join(re.findall(r"(?m)^#.*", source)))):
+        return True
     if not _ARGUMENT.search(source):  # parsing all modules would take seconds
         return False
     return bool(_ARGUMENT.search(ast.get_docstring(ast.parse(source)) or ""))

@@ -14,12 +14,11 @@ from msgspec.structs import replace
 from p2p.client.trash.pool_trash import Trash, item_of
 from p2p.client.user_files.named_paths import AnchoredPath
 from p2p.client.user_files.writing import Occupant
-from p2p.extensions.shares.client import arriving_files
+from p2p.extensions.shares.client import storing
 from p2p.extensions.shares.client.arrivals import Arrival
-from p2p.extensions.shares.client.arriving_files import ArrivingFiles
 from p2p.extensions.shares.client.ledger import Ledger, Verdict, Version
 from p2p.extensions.shares.client.ring_share import RingShare
-from p2p.extensions.shares.client.storing import Deletions
+from p2p.extensions.shares.client.storing import ArrivingFiles, Deletions
 from p2p.extensions.shares.peer.kept import folder_reuse
 from p2p.extensions.shares.peer.kept.folder_reuse import FolderReuse
 from p2p.extensions.shares.peer.tree import Tree, has_same_content
@@ -95,7 +94,7 @@ PLANTS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     "last-writer-wins": lambda: patch.object(Ledger, "judge", _let_last_writer_win),
     "retries-unknown": lambda: patch.object(RingShare, "note_retry", lambda *_: None),
     "stale-under-lock": lambda: patch.object(RingShare, "hand_over", lambda *_, **__: 0),
-    "headers-merge": lambda: patch.object(arriving_files, "_seems_to_have_header", lambda *_: False),
+    "headers-merge": lambda: patch.object(storing, "_seems_to_have_header", lambda *_: False),
     "tails-replace": lambda: patch.object(ArrivingFiles, "_append", _let_tail_replace),
     "kept-by-mtime": lambda: patch.object(FolderReuse, "_is_intact", _trust_size_and_mtime),
     "kept-leftovers": lambda: patch.object(FolderReuse, "corrections", lambda *_: {}),

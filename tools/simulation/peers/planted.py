@@ -13,7 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from mapreduce.context import TaskContext
-from mapreduce.engines.kept import step_planning
+from mapreduce.engines.kept import reuse_planning
 from mapreduce.engines.protocol import divisions
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.engines.ring.leader import lock_manager, peer_deaths
@@ -413,7 +413,7 @@ _OF_KEPT_STEPS = (
     Plant(
         "shuffles-mixed",
         "some parts of a random shuffle are reused, and its maps run again for the others",
-        _answers(step_planning, "_routes_rows", False),
+        _answers(reuse_planning, "_routes_rows", False),
         "resumed",
     ),
     Plant(

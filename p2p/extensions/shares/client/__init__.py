@@ -3,7 +3,7 @@
 Begin with `ring_share`. The peer's side is `p2p.extensions.shares.peer`.
 
 - Which version of a file wins: `ledger`. `storing` applies its verdicts.
-- Many calls that append to one file: `arriving_files`. For locks, see `p2p.extensions.shares.peer.work`.
+- Many calls that append to one file: `storing`. For locks, see `p2p.extensions.shares.peer.work`.
 - Moved files: `moves`. The hidden files that follow a folder: `harvests`; those that a ring has written:
   `adoptions`.
 - Taking changes back: `rollback` for a lost call, `ring_share` for a pool that falls back to this machine.

@@ -38,7 +38,7 @@ new file that may as well be the work of a finished call beside it can only be p
 A path's history is short, and ends where the script has changed the path. Older versions on which the path is
 still built are *buried*: they cannot be taken back, but a retry is still compared with them.
 
-Lines that calls have only appended are merged instead (`p2p.extensions.shares.client.arriving_files`).
+Lines that calls have only appended are merged instead (`p2p.extensions.shares.client.storing`).
 
 Pure: states and attempts go in, verdicts come out.
 """

@@ -2,7 +2,7 @@
 
 Theory
 ------
-`p2p.extensions.shares.client.arriving_files` argues why a merge is safe. It relies on this peer for three
+`p2p.extensions.shares.client.storing` argues why a merge is safe. It relies on this peer for three
 things.
 
 *A tail does not depend on the file.* Python has opened the file only to append, it begins with its version,

@@ -477,7 +477,7 @@ def _wanted_extents(update: Update) -> list[tuple[Extent, str]]:
 # A blob's id follows from the digests of its files, and all peers trust it. So the files are hashed before
 # the first block is made, and must keep their status until the last one is.
 #
-# This module reads files.
+# This section reads files.
 
 
 class SourceChanged(Exception):

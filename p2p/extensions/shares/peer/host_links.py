@@ -154,7 +154,7 @@ def _text_of(link: str) -> str:
 # lock. A folder without a marker is never removed. What a crash leaves goes with its next user, or
 # by `remove_left_mount_point`.
 #
-# This module makes and removes folders.
+# This section makes and removes folders.
 
 MAX_TRIES = 8
 

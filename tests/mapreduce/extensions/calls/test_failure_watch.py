@@ -156,8 +156,8 @@ def test_a_wait_that_wakes_for_signals_has_only_the_scripts_timeout(
 
 SCRIPT = """
 import multiprocessing, os, sys, ringreduce
-from mapreduce.extensions.calls import failure_watch
-failure_watch.LOOK_S, failure_watch.STANDSTILL_S = 0.02, 0.2
+from mapreduce.extensions.calls import intake
+intake.LOOK_S, intake.STANDSTILL_S = 0.02, 0.2
 
 def crash(*_):
     os._exit(3)

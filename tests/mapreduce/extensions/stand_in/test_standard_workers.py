@@ -185,7 +185,7 @@ def test_after_install_a_pool_that_needs_an_unknown_hash_seed_runs_here() -> Non
 
 def test_a_pool_that_tells_its_workers_apart_has_as_many_as_it_asked_for() -> None:
     main = script("""
-        from mapreduce.extensions.calls.direct import backlog
+        from mapreduce.extensions.calls.direct import dispatcher
 
         def by_number(_):
             global device
@@ -202,7 +202,7 @@ def test_a_pool_that_tells_its_workers_apart_has_as_many_as_it_asked_for() -> No
             return device
 
         if __name__ == "__main__":
-            backlog.LASTING_S = 3600.0  # or a busy machine gets the advice to allow more workers
+            dispatcher.LASTING_S = 3600.0  # or a busy machine gets the advice to allow more workers
             with mp.Pool(2, globals()[sys.argv[1]], [mp.Value("i", 0)]) as pool:
                 stages = [pool.map_async(one, range(20), 1) for one in (work, lambda _: device, abs)]
                 first, second, _ = (set(stage.get()) for stage in stages)
@@ -227,13 +227,13 @@ def test_a_worker_stays_for_a_function_of_a_module_that_no_statement_imports() -
 
 def test_a_program_that_only_prints_its_workers_names_is_told_once_how_to_get_more() -> None:
     main = script("""
-        from mapreduce.extensions.calls.direct import backlog
+        from mapreduce.extensions.calls.direct import dispatcher
 
         def work(_):
             return mp.current_process().name
 
         if __name__ == "__main__":
-            backlog.LASTING_S = 0.0
+            dispatcher.LASTING_S = 0.0
             for _ in range(2):
                 with mp.Pool(2) as pool:
                     pool.map(work, range(20), 1)
@@ -246,11 +246,11 @@ def test_a_program_that_only_prints_its_workers_names_is_told_once_how_to_get_mo
 
 def test_a_number_that_holds_for_each_machine_is_mentioned_if_slots_stay_idle() -> None:
     main = script("""
-        from mapreduce.extensions.calls.direct import backlog
+        from mapreduce.extensions.calls.direct import dispatcher
         from mapreduce.extensions.stand_in import choosing
 
         if __name__ == "__main__":
-            backlog.LASTING_S = 0.0
+            dispatcher.LASTING_S = 0.0
             choosing.usable_cores = lambda: 8
             with mp.Pool(2) as pool:
                 pool.map(abs, range(20), 1)

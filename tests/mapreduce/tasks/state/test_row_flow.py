@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 import ringreduce as rr
 
-from mapreduce.tasks.state.judging import Flow, flows_of
+from mapreduce.tasks.state.function_watch import Flow, flows_of
 from tests.mapreduce.tasks.state.test_function_watch import Function, after
 
 ROWS = ("11", "12", "13")

@@ -21,17 +21,12 @@ def _initialize_again() -> None:
     patch.object(VariableVersions, "revised", of_another_pool).start()
 
 
-def _only_warn() -> None:
-    patch("mapreduce.system.difference_rule.only_warns_of_differences", lambda: True).start()
-
-
 def _keep_trash_in_project() -> None:
     patch("p2p.client.trash.stores.state_directory", lambda: os.path.abspath(".state")).start()
 
 
 PLANTS: dict[str, Callable[[], None]] = {
     "initializer-again": _initialize_again,
-    "only-warnings": _only_warn,
     "trash-in-project": _keep_trash_in_project,
 }
 

@@ -11,7 +11,7 @@ where             module        does
 user's machine    `command`     reads Python's words, and finds the program's own files
 both machines     `plan`        holds the command, and what travels and what stays behind
 user's machine    `packing`     lists the shares as a pool would, and makes a side file of them
-the life's task   `folder`      lays these files out, and prepares the host as for a pool's workers
+the life's task   `life`        lays these files out, and prepares the host as for a pool's workers
 the life's task   `life`        runs the script, and yields its output, its findings and its changes
 the script        `entering`    mounts the folder at the user's paths, and becomes the user's command
 the script        `watching`    notes what the script and its calls miss, or write elsewhere

@@ -280,7 +280,7 @@ def _check_existence(shared: SharedPaths) -> None:
 # `Generation` is held back until a round of that manifest has begun after it. So its copy is as new as the
 # submit, and neither the script nor the other peers wait for the upload.
 #
-# This module starts a thread.
+# This section starts a thread.
 
 RETRIES = 200  # of a round whose files change, or whose peers are lost
 RETRY_PAUSE_S = 0.05

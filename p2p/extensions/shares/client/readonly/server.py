@@ -257,7 +257,7 @@ def unreadable(path: str) -> object:
 #
 # A noted name's folders are noted too. So a stale folder stands for all below it.
 #
-# This module reads folders.
+# This section reads folders.
 
 MAX_NOTED = 2_000_000  # about 300 MB; beyond that, all are withdrawn
 MAX_POLLED = 1_000  # more would cost each submit over 2 ms

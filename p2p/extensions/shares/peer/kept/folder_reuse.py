@@ -309,7 +309,7 @@ class FolderReuse:
 #
 # Examines and removes the paths of a kept folder, for `folder_reuse`.
 #
-# This module reads and removes files.
+# This section reads and removes files.
 
 SPECIAL_BITS = stat.S_ISUID | stat.S_ISGID | stat.S_ISVTX
 
@@ -395,7 +395,7 @@ def _attributes_of(location: str) -> set[str]:
 # one appears. One that hides its entries, as `ssh-agent` does, counts as a user if the run may have started
 # it: it is ours, is younger than the folder, and its parent is ours or may have adopted it. A login is not.
 #
-# This module reads /proc, and sleeps.
+# This section reads /proc, and sleeps.
 
 PAUSE_S = 0.01
 MAX_ROUNDS = 100  # a killed worker needs a moment to end

@@ -7,8 +7,7 @@ import os
 import pytest
 
 from p2p.extensions.shares.client import harvest_context
-from p2p.extensions.shares.client.arriving_files import ArrivingFiles
-from p2p.extensions.shares.client.storing import Storing
+from p2p.extensions.shares.client.storing import ArrivingFiles, Storing
 from tests.p2p.extensions.shares.client.laptop import A, Laptop, deleted, file, folder, task
 from tests.p2p.extensions.shares.client.test_detached_changes import Run, write
 
