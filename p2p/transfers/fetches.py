@@ -69,6 +69,7 @@ class Fetches:
         for wanted in self._wanted.values():
             if (wanted.job, wanted.stage, wanted.attempt) == (job, stage, attempt):
                 wanted.sought.append(sought)
+                wanted.is_kept |= is_kept
                 wanted.holders += [node for node in holders if node not in wanted.holders]
                 return
         self._number += 1

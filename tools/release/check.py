@@ -126,7 +126,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser.add_argument("--list", action="store_true", help="only print the verdicts and commands")
     given = parser.parse_args(arguments)
     try:
-        parts = chosen(slow_tests() | PARTS, given.parts)
+        parts = chosen(PARTS | slow_tests(), given.parts)
     except KeyError as unknown:
         parser.error(f"there is no part {unknown}; choose from: {names}")
     check = Check(ROOT, parts)

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from membership.bounds import NodeId
 from p2p.messages.inquiries import FetchSegment
 from p2p.messages.roles import Role
@@ -112,3 +114,12 @@ def test_a_holder_that_a_new_peer_has_never_heard_of_is_asked_last(tmp_path: Pat
         assert [one.address for one in peer.said if isinstance(one.message, FetchSegment)] == ["memory:c"]
     finally:
         peer.engine.close()
+
+
+@pytest.mark.parametrize("are_kept", [[False], [True], [True, False], [False, True]])
+def test_the_end_of_a_job_cancels_its_fetch_unless_a_later_job_wants_the_output(are_kept: list[bool]) -> None:
+    fetches = Fetches()
+    for is_kept in are_kept:
+        fetches.want(JOB, STAGE, ATTEMPT, [B], "tag", 0.0, is_kept=is_kept)
+    fetches.drop_job(JOB)
+    assert asked_at(fetches, 0.0) == ([B] if any(are_kept) else [])
