@@ -232,3 +232,16 @@ def test_what_is_too_large_for_a_link_is_dropped(swarm: MemorySwarm) -> None:
     assert forwarding.take_bulk(arrival(b.id.encode(), MAX_BULK_BYTES), now=0.0)
     forwarding.flush(0.0)
     assert counters == {"bulk_not_forwarded": 1}
+
+
+def test_what_has_left_a_backlog_makes_room_in_it(swarm: MemorySwarm) -> None:
+    a, b = swarm.start("a", "b")
+    swarm.network.cut(a.end.address, b.end.address)
+    counters: Counter[str] = Counter()
+    forwarding = Forwarding(a.peer.swim, a.end, counters)
+    chunk = arrival(b.id.encode(), LINK_HELD_BYTES // 3)
+    forwarding.take_bulk(chunk, now=0.0)
+    forwarding.take_bulk(chunk, now=1.0)
+    forwarding.flush(HELD_S)
+    forwarding.take_bulk(chunk, now=HELD_S)
+    assert counters == {"bulk_not_forwarded": 1}  # the first, which has waited too long

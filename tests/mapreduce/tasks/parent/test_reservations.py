@@ -62,3 +62,10 @@ def test_no_idle_child_ends_in_vain(pool: Any) -> None:
     children = [pool.child_for("a", "main", GPU) for _ in range(2)]
     children[0].orders.clear()
     assert (pool.child_for("b", "main", {"gpu": 2}), pool.children) == (None, children)
+
+
+def test_an_idle_child_that_stays_keeps_its_device(pool: Any) -> None:
+    first = pool.child_for("a", "main", GPU)
+    first.orders.clear()
+    second = pool.child_for("b", "main", GPU)
+    assert (pool.children, second.device) == ([first, second], "7")

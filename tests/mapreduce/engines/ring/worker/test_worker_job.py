@@ -366,3 +366,14 @@ def test_small_outputs_wait_longer_for_each_other_while_much_work_is_queued() ->
     hand.did(hand.worker.on_task_done(JOB, 10, output, 1.1))
     assert only(e.Push, hand.tick(1.1 + CONFIG.push_window_s)) == []
     assert len(only(e.Push, hand.tick(1.3))) == 1
+
+
+def test_a_late_acknowledgement_reports_no_output_while_no_peer_takes_copies() -> None:
+    hand = Hand()
+    hand.grant(10)
+    hand.finish(10)
+    (push,) = only(e.Push, hand.out + hand.tick(2.0))[:1]
+    hand.hear(replace(offer_of(3, 3), tasks=4, members=(SUCCESSOR,)), now=2.1)
+    hand.did(hand.worker.on_pushed(JOB, push.number, 2.2))
+    hand.tick(3.0)
+    assert only(m.Finished, hand.out) == []

@@ -11,6 +11,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.interfaces.datasets.columns import of_parquet
+from mapreduce.interfaces.datasets.sources.ruled_out import skippable
 from mapreduce.records.inputs import remote
 from mapreduce.system.warning_lines import forget_warnings
 
@@ -111,3 +112,11 @@ def test_opening_many_ruled_out_files_gives_one_warning(
     for day in (2, 3):
         rr.read_parquet(URL, where=[("day", operator, day)], trust_folders=trust_folders).count()
     assert capfd.readouterr().err.count("trust_folders=True") == warnings
+
+
+@pytest.mark.parametrize(("trust_folders", "skipped"), [(None, 1), (False, 0)])
+def test_our_own_folders_are_trusted_unless_the_user_forbids_it(trust_folders, skipped) -> None:
+    rr.items([{"day": 1, "v": 1}, {"day": 2, "v": 2}]).write_parquet(URL, partition_by="day")
+    names = fsspec.filesystem("memory").glob(f"{URL}/day=*/*.parquet")
+    reader = rr.Parquet(where=[("day", "==", 2)], trust_folders=trust_folders)
+    assert len(skippable(reader, names)) == skipped
