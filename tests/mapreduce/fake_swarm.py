@@ -98,6 +98,7 @@ class FakeSwarm:
         self.outcome: Callable[[e.RunTask, NodeId], Outcome] = lambda order, _: output_of(order)
         self.duration: Callable[[e.RunTask, NodeId], float] = lambda order, _: self.task_s
         self.restart_of: Callable[[e.RunTask], Restart | None] = lambda _: None  # of a failed attempt
+        self.message_s: Callable[[object], float] = lambda _: MESSAGE_S
         self.push_s: Callable[[e.Push, NodeId], float] = lambda _push, _sender: PUSH_S
         self.blocked: set[NodeId] = set()  # pushes to these are never answered
         self.failing: set[NodeId] = set()  # the disks of these take nothing
@@ -364,7 +365,7 @@ class FakeSwarm:
             elif isinstance(said, m.AskFate) and self.records[said.job].status.is_final:
                 self._send(to, sender, dissolve_of(self.plans[said.job], self.records[said.job]))
 
-        self.after(MESSAGE_S, deliver)
+        self.after(self.message_s(message), deliver)
 
     def _propose(self, peer: Peer, job: str, proposal: Any) -> None:
         leader = peer.leaders.get(job)

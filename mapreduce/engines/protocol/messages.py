@@ -361,8 +361,10 @@ class HeldAttempt(Struct, frozen=True, kw_only=True, array_like=True):
 
 
 class Working(Struct, frozen=True, kw_only=True, array_like=True):
-    """All of the worker's attempts of the job; `seen` and `session` as in `Claim`.
+    """All of the worker's attempts of the job; `session` as in `Claim`.
 
+    No grant up to the number `seen` is still expected, so the leader takes back those of their attempts that
+    are not listed.
     `stage` is that of the attempts. `status` is the latest that user code has set. `stacks` were sampled
     since the worker's last `Working` or `Finished`, and are not repeated
     (`mapreduce.reports.traces.stack_times`). `refused_bytes` is the size of the outputs that a target has

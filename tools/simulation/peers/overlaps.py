@@ -20,7 +20,7 @@ from tools.simulation.peers.machines import Machine
 from tools.simulation.peers.network import Network
 
 RETURN_S = 5.0
-LOSSY_RETURN_S = 20.0  # while messages are lost or late, or syncs are slow
+LOSSY_RETURN_S = 20.0  # while messages are lost, or syncs are slow
 
 
 class Overlaps:
@@ -41,7 +41,7 @@ class Overlaps:
             or any(one.process and one.process.paused_until > now for one in up)
         ):
             self._apart_at = now
-        is_lossy = faults.lost or faults.delayed or any(one.disk.sync_s for one in up)
+        is_lossy = faults.lost or any(one.disk.sync_s for one in up)
         self._found_at = {text: self._found_at.get(text, now) for text in _doubled(up)}
         since = now - (LOSSY_RETURN_S if is_lossy else RETURN_S)
         return [text for text, at in self._found_at.items() if max(at, self._apart_at) < since]

@@ -129,7 +129,7 @@ class Permits:
             permit.heard_at = now
             permit.was_listed = True
         computing = {one.attempt for one in report.held if one.phase in (Phase.QUEUED, Phase.RUNNING)}
-        # `seen` alone would not do: grants are numbered anew for a worker that was taken for dead.
+        # `seen` alone would not do: it passes a grant that has been missing for a lease.
         arrived = [
             attempt
             for attempt, permit in self._held.items()

@@ -5,6 +5,13 @@ The leader creates a new run for each stage. The run does not use the register: 
 
 `mapreduce.engines.ring.leader.suitability` decides which workers may have a task, and
 `mapreduce.engines.ring.leader.grants` which of them gets it, and when.
+
+Why it is safe
+--------------
+A task without backups never starts twice because of a delay (G17). The leader takes an attempt back only if
+its worker has returned it, has failed it, is gone, has let its lease expire, or does not list it although its
+grant has arrived. The worker vouches for that last fact with `Working.seen`, which passes no grant that may
+still come. So the age of a grant decides nothing, and one that was really lost waits for its lease.
 """
 
 from __future__ import annotations
@@ -247,7 +254,7 @@ class StageRun:
         peer.is_stuck = bool(report.held) and all(one.phase is Phase.QUEUED for one in report.held)
         peer.awaits_input = any(one.awaits_link and one.phase is Phase.RUNNING for one in report.held)
         for number in [number for number in peer.attempts if number not in held]:
-            if not self._may_be_in_flight(number, report, now):
+            if not self._may_be_in_flight(number, report):
                 self._lost(peer, number)
         messages = [self.grants.revoke(peer.node, unwanted, force=True)] if unwanted else []
         messages += map(self._discard, self._surplus.dismiss(adopted))
@@ -273,12 +280,10 @@ class StageRun:
             attempt.waited_until = now
             attempt.input_due_at = inf  # that was the time for its split, which it has
 
-    def _may_be_in_flight(self, number: int, report: Working, now: float) -> bool:
-        """Return whether an attempt's grant is recent, and the worker had not seen it when it reported."""
+    def _may_be_in_flight(self, number: int, report: Working) -> bool:
+        """Return whether the worker had not seen an attempt's grant when it reported."""
         attempt = self.pool.attempts.get(number)
-        if attempt is None:
-            return False
-        return attempt.grant > report.seen and now - attempt.granted_at <= self._config.retry_s
+        return attempt is not None and attempt.grant > report.seen
 
     def _adopt(self, peer: PeerState, one: HeldAttempt, now: float) -> GrantedAttempt | None:
         """Take over an attempt that we did not grant, or had given up."""

@@ -68,6 +68,7 @@ class PeerState:
         self.room = claim.room
         self.link_bytes_per_s = claim.link_bytes_per_s
         self.wants_any = not claim.tasks
+        self.grants = max(self.grants, claim.seen)  # our count begins anew after we have taken it for dead
         while self._unseen and self._unseen[0][0] <= claim.seen:
             self._unseen.popleft()
         self.idle = max(0, claim.idle - sum(count for _, count in self._unseen))

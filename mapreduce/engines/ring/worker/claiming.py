@@ -39,6 +39,7 @@ LINK_WAIT_S = 3.0  # on full links, a claim and a push each take a second or mor
 LEAST_FOR_LINK = 2  # attempts beyond that, however large: one is sent while the next is computed
 SLACK_FRACTION = 0.125
 SHORT_PER_QUEUE = 2  # tasks are short if so many fit into `queue_s`
+MAX_MISSING_GRANTS = 1_024  # in a row; a restarted worker has missed all that its former process got
 MAX_BRIDGE = 8  # tasks for each slot; more short ones could not be taken back from a slow worker in time
 # All held attempts must fit in one message, however many slots there are.
 MAX_QUEUED = 2_048
@@ -54,6 +55,32 @@ class Wanted(NamedTuple):
     tasks: tuple[int, ...]
 
 
+class GrantArrivals:
+    """The numbers of one leader's grants that have arrived. A small one may overtake a large one.
+
+    Attributes:
+        latest: The highest number.
+    """
+
+    def __init__(self, lease_s: float) -> None:
+        self.latest = 0
+        self._lease_s = lease_s
+        self._missing_since: dict[int, float] = {}  # in the order of the numbers
+
+    def note(self, number: int, now: float) -> None:
+        """A grant has arrived."""
+        self._missing_since.pop(number, None)
+        skipped = range(self.latest + 1, number)[-MAX_MISSING_GRANTS:]
+        self._missing_since.update(dict.fromkeys(skipped, now))
+        self.latest = max(self.latest, number)
+
+    def complete_to(self, now: float) -> int:
+        """Return the number up to which each grant has arrived, or has outlasted its lease."""
+        missing = self._missing_since.items()
+        self._missing_since = {number: at for number, at in missing if now - at <= self._lease_s}
+        return next(iter(self._missing_since), self.latest + 1) - 1
+
+
 class Claiming:
     """What one job claims of its leader on one worker.
 
@@ -66,7 +93,7 @@ class Claiming:
         job_slots: The job should claim tasks for this many slots.
         most_at_once: This peer has the resources for this many attempts at once. It is None if the stage
             declares no needs.
-        seen: It is the number of the latest grant that has arrived.
+        arrivals: They tell which grants of the present leader have come.
         due_at: The next claim is due at this time.
         task_s, output_bytes: They are moving averages of the stage's tasks; infinity and 0 before the first.
         depth: A slot is given this many attempts at a time, so that it never waits for the next.
@@ -77,7 +104,7 @@ class Claiming:
         self.may_claim = True
         self.job_slots = slots
         self.most_at_once: int | None = None
-        self.seen = 0
+        self.arrivals = GrantArrivals(config.lease_s)
         self.due_at = inf
         self.link_bytes_per_s = 0
         self._attempts = attempts
@@ -130,9 +157,9 @@ class Claiming:
         if self.most_at_once is None:
             self.depth = max(1, min(self._config.queue_most, int(self._queued_per_slot / 2)))
 
-    def granted(self, number: int, *, is_empty: bool, backlog: int = 0) -> None:
-        """A claim is answered, with the grant of this number; see `Grant`."""
-        self.seen, self._backlog = max(self.seen, number), backlog
+    def granted(self, *, is_empty: bool, backlog: int = 0) -> None:
+        """A claim is answered; see `Grant`."""
+        self._backlog = backlog
         self._asks_until = -inf
         if self._own or self._claimed_by_name or not is_empty:
             self._claimed = NOTHING_CLAIMED  # the leader may have more

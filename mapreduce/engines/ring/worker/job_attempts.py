@@ -376,7 +376,8 @@ class JobAttempts:
             for save, problem in self._saves.overdue(now):
                 self._drop_save(save, problem)
             held = (*held, *self._saves.withheld())
-            working = partial(Working, **self._head, session=self._session, seen=self.claiming.seen)
+            seen = self.claiming.arrivals.complete_to(now)
+            working = partial(Working, **self._head, session=self._session, seen=seen)
             working = partial(working, waits_behind=self.waits_behind, runs_earlier_job=self.runs_earlier_job)
             working = partial(working, refused_bytes=self.refused.take_bytes(), free_bytes=self.free_bytes)
             working = partial(working, stalled_jobs=self.stalled_jobs, why_unsaved=self._saves.problem)

@@ -131,7 +131,7 @@ class Worker:
                 job.take_offer(message, self._view, now)
                 self._share_out()
             case Grant():
-                job.take_grant(message)
+                job.take_grant(message, now)
                 if self._draining and job.is_launch:  # the leader does not know yet that we leave
                     job.return_queued()
             case Revoke():

@@ -33,6 +33,7 @@ from mapreduce.engines.protocol.task_pool import Phase
 from mapreduce.engines.ring.replicas.eligibility import resources_of
 from mapreduce.engines.ring.replicas.placement import can_hold
 from mapreduce.engines.ring.replicas.spent_runs import spent_partitions
+from mapreduce.engines.ring.worker.claiming import GrantArrivals
 from mapreduce.engines.ring.worker.copy_orders import CopyOrders
 from mapreduce.engines.ring.worker.held import Held
 from mapreduce.engines.ring.worker.job_attempts import JobAttempts
@@ -64,7 +65,7 @@ class WorkerJob(JobAttempts):
                 self._stage = None
             self.ballot = ballot
             self.leader = sender
-            self.claiming.seen = 0
+            self.claiming.arrivals = GrantArrivals(self._config.lease_s)
             self._offer = None
             self._first_version = 0
             self._pushes.has_offer = False
@@ -197,17 +198,18 @@ class WorkerJob(JobAttempts):
 
     def _claim(self, now: float) -> None:
         if (wanted := self.claiming.claim(now)) is not None:
-            claim = partial(Claim, **self._head, session=self._session, seen=self.claiming.seen)
+            claim = partial(Claim, **self._head, session=self._session, seen=self.claiming.arrivals.latest)
             self._say(claim(**wanted._asdict(), link_bytes_per_s=self.claiming.link_bytes_per_s))
 
-    def take_grant(self, grant: Grant) -> None:
+    def take_grant(self, grant: Grant, now: float) -> None:
         """The leader gives us attempts."""
+        self.claiming.arrivals.note(grant.number, now)
         if self._stage is None or self.is_carrier or grant.stage != self._stage.index:
             return
         if grant.version is not None and grant.version < self._first_version:
             return  # its parts and tapes may belong to inputs that have been made anew since
         self.is_isolated = grant.is_isolated
-        self.claiming.granted(grant.number, is_empty=not grant.items, backlog=grant.backlog)
+        self.claiming.granted(is_empty=not grant.items, backlog=grant.backlog)
         for item in grant.items:
             if item.attempt in self.attempts.by_number or item.attempt in self.reports:
                 continue

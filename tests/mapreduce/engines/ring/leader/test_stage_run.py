@@ -292,7 +292,7 @@ def test_an_attempt_that_nobody_needs_does_not_hide_those_that_are_named_after_i
 
 
 def test_what_a_worker_does_not_name_is_lost_once_it_has_seen_the_grant() -> None:
-    for seen, now, is_lost in ((0, 1.0, False), (1, 1.0, True), (0, 1.1 + CONFIG.retry_s, True)):
+    for seen, now, is_lost in ((0, 1.0, False), (1, 1.0, True), (0, 1.1 + CONFIG.retry_s, False)):
         table = Table()
         table.claim(A, 0, now=0.5)
         working(table, A, seen=seen, now=now)

@@ -33,9 +33,9 @@ def test_a_worker_whose_own_tasks_were_taken_asks_for_any_at_once_and_then_waits
     config = JobsConfig()
     claiming = Claiming(HeldAttempts(), 1, config)
     claiming.own([3])
-    for number, (named, pause_s) in enumerate([((3,), config.report_window_s), ((), config.retry_s)], 1):
+    for named, pause_s in [((3,), config.report_window_s), ((), config.retry_s)]:
         assert claiming.claim(0.0).tasks == named
-        claiming.granted(number, is_empty=True)
+        claiming.granted(is_empty=True)
         claiming.may_use(1, 0.0)
         assert claiming.due_at == pause_s
 
@@ -44,7 +44,7 @@ def claiming_with(*, queued, task_s):
     attempts = HeldAttempts()
     attempts.running, attempts.queued = 4, queued
     claiming = Claiming(attempts, 4, JobsConfig())
-    claiming.granted(1, is_empty=False, backlog=1_000)
+    claiming.granted(is_empty=False, backlog=1_000)
     if task_s is not None:
         claiming.took(task_s)
     return claiming
