@@ -101,13 +101,16 @@ _BY_KIND = {WrongVersion.kind: _EARLIER, LATER_RELEASE: _LATER}
 
 
 class Moved(Struct, frozen=True):
-    """The client goes on with another peer, because `lost` does not answer or runs another release."""
+    """The client goes on with another peer, because `lost` is silent, cut off, or of another release."""
 
     lost: str
     to: str
     is_other_release: bool = False
+    lacks_quorum: bool = False
 
     def __str__(self) -> str:
+        if self.lacks_quorum:
+            return f"peer {self.lost} is cut off from the majority; following from {self.to}"
         if self.is_other_release:
             return f"peer {self.lost} runs another release"
         if self.lost == self.to:

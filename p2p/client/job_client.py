@@ -18,6 +18,8 @@ from functools import cached_property
 from math import inf
 from typing import Any
 
+from msgspec.structs import replace
+
 from mapreduce.engines.protocol.outcome import JobStatus
 from membership.view import Member
 from p2p.client.connection import MAX_PEERS, PATIENCE_S, RENEW_S, RETRY_S, SILENCE_S, Moved, Timeout
@@ -26,6 +28,7 @@ from p2p.errors import NoPeerReached, PeerError
 from p2p.messages import jobs as q
 from p2p.messages.jobs import Follow
 from p2p.messages.questions import AskMembers, MembersAre
+from p2p.reasons import Condition
 
 # -- logs -----------------------------------------------------------------------------------------------
 #
@@ -172,9 +175,9 @@ class JobClient(LogClient):
             address = self._addresses[0]
             self._renew_lease(following, address)
             has_news = False
-            for view in self._received_views(following):
-                yield view
-                if view.state.is_final:
+            for news in self._received_news(following):
+                yield news
+                if isinstance(news, q.JobView) and news.state.is_final:
                     return
                 has_news = True
                 following.silent_since = time.monotonic()  # the caller may have taken long
@@ -193,16 +196,37 @@ class JobClient(LogClient):
             return
         self._send(address, following.question)
         following.renewed_at = now
+        if following.lacks_quorum:
+            self._ask_the_others(following, address)
         # Peers come and go during a long job, and all that we know may be replaced.
         if now - following.asked_members_at >= MEMBERS_EVERY_S:
             following.asked_members_at = now
             self._send(address, AskMembers(number=following.question.number))
 
-    def _received_views(self, following: Following) -> Iterator[q.JobView]:
-        """Wait briefly and yield the states that arrive. Leave a peer that does not know the job."""
+    def _ask_the_others(self, following: Following, address: str) -> None:
+        """Ask all other peers for the job's state, since the followed one may only be cut off from them."""
+        for other in [one for one in self._addresses if one != address]:
+            if other not in following.questions_to_others:
+                following.questions_to_others[other] = self._numbered(
+                    replace(following.question, lease_s=0.0)
+                )
+            self._send(other, following.questions_to_others[other])
+
+    def _received_news(self, following: Following) -> Iterator[q.JobView | Moved]:
+        """Wait briefly and yield the states that arrive.
+
+        Leave a peer that does not know the job, or that lacks a quorum which another has.
+        """
         messages = self._missed or self._arrived(RENEW_S / 4)
         self._missed = ()
         for message in messages:
+            if isinstance(message, q.JobIs) and (better := following.peer_with_quorum(message)):
+                left = self._addresses[0]
+                self._addresses[:] = dict.fromkeys([better, *self._addresses[1:], left])
+                following.leave_peer_without_quorum(self._numbered(following.question), time.monotonic())
+                self._followed = following.question.number
+                yield Moved(left, better, lacks_quorum=True)
+                return
             if getattr(message, "number", None) != following.question.number:
                 continue
             following.answered(time.monotonic())
@@ -217,6 +241,7 @@ class JobClient(LogClient):
                     self._go_round()
                     following.renew_at_once()
                     return
+                following.lacks_quorum = message.view.condition is Condition.QUORUM_LOST
                 yield message.view
 
     def _fail_over(self, following: Following, address: str) -> Iterator[Moved]:
@@ -343,6 +368,10 @@ def matching_id(prefix: str, jobs: Sequence[str]) -> str:
 #
 # A *denial* is a peer's answer that it does not know the job. A newly started peer knows no jobs, so it takes
 # several denials to make a job unknown. Those of peers that are unsure count only after `DOUBT_LIMIT_S`.
+#
+# A peer that lacks the job's quorum may only be cut off from the majority, which goes on. So the client asks
+# all others meanwhile, and follows the first that hears from a leader with a quorum. A lack of quorum thus
+# lasts only if no peer that the client reaches has one.
 
 DOUBT_LIMIT_S = 10.0
 
@@ -357,6 +386,8 @@ class Following:
         answered_at: The last answer from any peer came at this time.
         silent_since: The client has been waiting for its current peer since this time.
         denials_left: After this many more denials, the job counts as unknown.
+        lacks_quorum: Whether the last view of the current peer says so.
+        questions_to_others: What each other address is asked meanwhile. The number tells whose an answer is.
     """
 
     def __init__(self, question: Follow, denials: int, now: float) -> None:
@@ -366,7 +397,29 @@ class Following:
         self.answered_at = now
         self.silent_since = now
         self.denials_left = denials
+        self.lacks_quorum = False
+        self.questions_to_others: dict[str, Follow] = {}
         self._doubting_since = now
+
+    def peer_with_quorum(self, answer: q.JobIs) -> str:
+        """Return the address of an answer's sender, if it has the quorum that the current peer lacks."""
+        view = answer.view
+        if (
+            not self.lacks_quorum
+            or view is None
+            or not view.is_fresh
+            or view.condition is Condition.QUORUM_LOST
+        ):
+            return ""
+        asked = self.questions_to_others.items()
+        return next((address for address, question in asked if question.number == answer.number), "")
+
+    def leave_peer_without_quorum(self, question: Follow, now: float) -> None:
+        """Take a question with a new number, since that peer answers the old one until its lease ends."""
+        self.question = question
+        self.lacks_quorum = False
+        self.answered(now)
+        self.renew_at_once()
 
     def answered(self, now: float) -> None:
         """Record that the current peer is alive."""

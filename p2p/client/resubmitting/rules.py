@@ -14,7 +14,8 @@ submitting  peers are lost meanwhile, or are still too few               submitt
 following   the result has arrived; the job fails, or is cancelled       ended
 following   no peer answers                                              following (`p2p.client.contact`)
 following   no peer knows the job                                        lost
-following   it has lacked a quorum for its grace period (`LossWatch`)    lost
+following   only the followed peer lacks a quorum                        following, at another peer
+following   all have lacked one for the grace period (`LossWatch`)       lost
 following   it is idle or has failed, and an uploaded input has no copy  lost
 following   a kept part, or a part of its result, has no copy            lost
 lost        there is an *obstacle*                                       following, or the error

@@ -110,6 +110,7 @@ FOUND_BUGS = (
     | {("dead-disk", 6)}  # one of two disks is dead, and its peer still has a vote on names
     | {("dead-disk", 177)}  # a reduce task uses up its attempts before its dead disk is noticed
     | {("output-apart", 8_500_156)}  # a ring of two loses a message of a submission's vetting
+    | {("cut-off", 0)}  # the client believes the one peer that has lost its quorum
     | {("disaster", 8_600_022)}  # a job survives the holders of a part that its client has
 )
 OF_PLANTS = {(PLANTS[plant].story, seed) for plant, seed in NOTICED_BY.items()}

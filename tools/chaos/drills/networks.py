@@ -8,9 +8,10 @@ drop      a firewall drops what goes to one data port; a job that is submitted a
 reject    a firewall rejects what goes to one data port
 outward   one peer reaches no other's data port
 laptop    the laptop does not reach one peer
+cut-off   the followed peer loses the other two; the job goes on, and is not resubmitted
 ========  ==============================================================================================
 
-What must always hold: the parts are those of the embedded engine, and no peer is suspected. A closed port is
+What must always hold: the parts are those of the embedded engine, and only a cut makes a peer suspect. A closed port is
 named by `health`, `members`, `submit` and the logs, and its peer returns when it opens.
 
 This module starts processes and needs root.
@@ -31,11 +32,16 @@ from tools.chaos.drills.machines import JOB_LIMIT_S, Ring
 from tools.chaos.injectors.hosts import LAPTOP, Hosts
 from tools.chaos.workloads import Workload, expected_of, parts_of
 
-WAYS = ("traffic", "slow", "put", "drop", "reject", "outward", "laptop")
+WAYS = ("traffic", "slow", "put", "drop", "reject", "outward", "laptop", "cut-off")
 MB = 1_000_000
 MBIT = 125_000  # bytes per second
 NOTICE_LIMIT_S = 70.0
 SPLITS = ("--split-size", "512KiB", "-r", "4")
+SLOW_LINES = 120
+SLOW_JOB = """import time
+from ringreduce import Job
+job = Job(mapper=lambda line: time.sleep(1) or [(line, 1)])
+"""
 LARGE_JOB = """from ringreduce import Job
 BALLAST = {!r}
 job = Job(mapper=lambda line: [(line[:1], len(BALLAST))], reducer=lambda key, values: [(key, sum(values))])
@@ -67,8 +73,8 @@ def run_trial(directory: Path, way: str, seed: int) -> Trial:
         try:
             stage.ring.await_members()
             ways = {"traffic": stage.traffic, "slow": stage.slow, "put": stage.put, "laptop": stage.laptop}
-            ways.get(way, stage.closed_port)()
-            if any("suspected" in log for log in stage.logs()):
+            (ways | {"cut-off": stage.cut_off}).get(way, stage.closed_port)()
+            if way != "cut-off" and any("suspected" in log for log in stage.logs()):
                 stage.trial.wrong.append("a peer was suspected")
         except subprocess.SubprocessError as error:
             stage.trial.wrong.append(str(error))
@@ -125,6 +131,26 @@ class _Stage:
         self.trial.measured(
             "the job", self._submit("wordcount", "--split-size", "256KiB", "-r", "8"), "s", 30
         )
+
+    def cut_off(self) -> None:
+        lines = [f"{number:03}" for number in range(SLOW_LINES)]
+        (self._disk / "in").write_text("\n".join(lines) + "\n")
+        (self._disk / "slow.py").write_text(SLOW_JOB)
+        log = self._disk / "log"
+        submit = self.ring.start(self._first, "submit", "slow.py", "in", "--split-size", "4", "-o", "out")
+        self._until(lambda: "RUNNING" in self._said("jobs"))
+        time.sleep(5.0)  # until the client has heard of the other peers
+        for other in (1, 2):
+            self._network.block(0, other)
+            self._network.block(other, 0)
+        began_at = time.monotonic()
+        self.ring.finish(submit)
+        self.trial.measured("the rest of the job", time.monotonic() - began_at, "s", 60)
+        if "runs again" in log.read_text() or "is cut off from the majority" not in log.read_text():
+            self.trial.wrong.append("the client has not followed the majority")
+        rows = [row for part in self._disk.glob("out/part-*") for row in part.read_text().splitlines()]
+        if sorted(rows) != [f"{line}\t1" for line in lines]:
+            self.trial.wrong.append("the rows differ")
 
     def closed_port(self) -> None:
         way = self.trial.way

@@ -14,6 +14,7 @@ import ringreduce as rr
 
 from mapreduce.engines.protocol.outcome import JobStatus
 from mapreduce.packing.specs import configuring
+from p2p.client.resubmitting.rules import GRACE_S
 from p2p.client.storing import many_files
 from p2p.client.swarm import Swarm
 from p2p.transport import saved_ring
@@ -48,6 +49,11 @@ def _square(number: int) -> Iterator[tuple[int, int]]:
     time.sleep(TASK_S)
     rr.task.counters["sum"] += number
     yield number, number * number
+
+
+def _slow_square(number: int) -> Iterator[tuple[int, int]]:
+    yield from _square(number)
+    time.sleep(GRACE_S)  # so the job outlasts a client's patience with a lost quorum
 
 
 def _scatter(number: int) -> Iterator[tuple[int, int]]:
@@ -169,6 +175,29 @@ def disaster(ring: Ring, users: Users) -> None:
         if not makes_progress():
             world.fail(f"no task has started for {RESUMES_WITHIN_S:g} s, although there are new peers")
     users.finish(client)
+
+
+def cut_off(ring: Ring, users: Users) -> None:
+    """The peer that a client follows loses the others, but the client does not. The job must go on."""
+    world = ring.world
+    _prepare(ring)
+    near, *_ = ring.found(ring.random.choice((3, 3, 5)))
+    told: list[str] = []
+
+    def main(addresses: list[str]) -> str:
+        job = rr.Job(steps={"squares": rr.Step(mapper=_slow_square, backups=False)})
+        with Swarm(addresses, token=TOKEN) as swarm:
+            rows = list(job.run(records=range(TASKS), split_bytes=1, on=swarm, on_message=told.append))
+        if len(rows) != TASKS or any("runs again" in line for line in told):
+            world.fail(f"{len(rows)} rows have come, and the user was told {told}")
+        return "right"
+
+    client = users.call("job behind a cut", main, [near], must=True)
+    ring.wait(60.0, lambda: bool(_observed.starts))
+    ring.wait(ring.random.uniform(3.0, 10.0))
+    ring.cut([near])
+    users.finish(client)
+    ring.mend()
 
 
 def _lock_late(number: int) -> Iterator[tuple[int, int]]:

@@ -78,6 +78,7 @@ _LONG: dict[str, Plot] = {
     "output-twice": outputs.output_twice,
     "disaster": disasters.disaster,
     "rival": disasters.rival,
+    "cut-off": disasters.cut_off,
     "links": links.links,
     "standstill": standstill.standstill,
     "month": month.month,
