@@ -31,6 +31,8 @@ MAP_SIDE = ".map"  # ends the name of a step's first half; see `PlannedStep.half
 STORED_BYTES_COUNTER = "ringreduce: bytes to store"  # see `PlannedStep.only_measures`
 TAKEN_COUNTER = "ringreduce: records taken"  # see `PlannedStep.new_records`
 
+ARROW_MODULES = ("numpy", "pyarrow")
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Keep:
@@ -163,6 +165,11 @@ class PlannedStep(Step):
         """True when the step works on rows with named columns instead of pairs."""
         is_marked = ARROW in map(batch_kind, (self.mapper, self.combiner, self.reducer)) or self.gives_tables
         return self.key != () or self.operation is not None or is_marked
+
+    @property
+    def needed_modules(self) -> tuple[str, ...]:
+        """What its tasks import beyond the user's code and our own dependencies."""
+        return (*(ARROW_MODULES if self.uses_tables else ()), *getattr(self.reader, "needed_modules", ()))
 
     @property
     def skip_limit(self) -> int:

@@ -14,13 +14,13 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Iterable, Sequence
 from fnmatch import fnmatchcase, translate
 
 from mapreduce.errors import UsageError
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 
 _held_projects: set[str] = set()
@@ -61,7 +61,7 @@ def how_to_exclude(paths: Iterable[str]) -> str:
     """Return the remedy for files that a task has left behind, and that its user does not want."""
     # The next task's file mostly has another number.
     patterns = sorted({re.sub(r"\d+", "*", os.path.basename(path)) for path in paths})
-    return f"for mere scratch files, set RINGREDUCE_EXCLUDE={shlex.quote(','.join(patterns))}"
+    return f"for mere scratch files, set RINGREDUCE_EXCLUDE={quoted(','.join(patterns))}"
 
 
 def without_excluded(paths: Iterable[str]) -> list[str]:

@@ -15,6 +15,7 @@ from collections.abc import Iterable
 from fnmatch import translate
 
 from mapreduce.system.plain_text import some_of
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 
 HELD_BACK_FILE = ".ringreduce-held-back"  # among a job's files, it names the key files of their packages
@@ -60,4 +61,4 @@ def _is_key(path: str, content: bytes) -> bool:
 def warn_of_key_files(paths: Iterable[str], option: str) -> None:
     """Name the key files that a program will lack. Its own error cannot say which option sends them."""
     if names := sorted(map(os.path.relpath, paths)):
-        warn(f"key files are not sent: {some_of(names, 5)}; to send one, add {option} {names[0]}")
+        warn(f"key files are not sent: {some_of(names, 5)}; to send one, add {option} {quoted(names[0])}")

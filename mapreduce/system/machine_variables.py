@@ -5,15 +5,17 @@ They differ between any two machines, so sending them or warning of them would d
 from. A name that ends in `*` is a prefix.
 
 The user adds a name with `--env peers:NAME`. That travels as an empty variable, `PEERS_OWN` and the name.
+So does `--env peers:PATH`, with `PEERS_OWN_PATH` and the path in hexadecimal: a value would be masked.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Iterable
 from enum import Flag, auto
 from functools import lru_cache
 
 PEERS_OWN = "RINGREDUCE_PEERS_OWN_"
+PEERS_OWN_PATH = f"{PEERS_OWN}PATH__"
 
 
 class Exempt(Flag):
@@ -56,6 +58,19 @@ def is_exempt(name: str, exemption: Exempt) -> bool:
 def is_peers_own(name: str, variables: Container[str]) -> bool:
     """Whether a job with these variables means each peer's own value of one."""
     return PEERS_OWN + name in variables
+
+
+def peers_own_variable(given: str) -> str:
+    """Return the variable that says that a name, or a path with a slash, is each peer's own."""
+    return (
+        PEERS_OWN_PATH + given.encode("utf-8", "surrogateescape").hex() if "/" in given else PEERS_OWN + given
+    )
+
+
+def peers_own_paths(variables: Iterable[str]) -> list[str]:
+    """Return the paths that a job with these variables means as each peer's own."""
+    written = (name.removeprefix(PEERS_OWN_PATH) for name in variables if name.startswith(PEERS_OWN_PATH))
+    return [bytes.fromhex(digits).decode("utf-8", "surrogateescape") for digits in written]
 
 
 def _matches(name: str, pattern: str) -> bool:

@@ -10,14 +10,13 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 import sys
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple, TypeVar
 
 from mapreduce.system.machine import current_directory
-from mapreduce.system.plain_text import is_plain
+from mapreduce.system.shell_words import line_of, quoted
 
 MAX_COMMAND_CHARS = 2_000  # a shell's pattern may have become thousands of arguments
 # One word of Python's own options: flags, and perhaps a last one that takes a value.
@@ -140,9 +139,9 @@ def command_with(options: Options) -> str:
 def command_of(start: Sequence[str], advised: Options, words: Sequence[str]) -> str:
     """Return the command of any run with further options; "" if it is too long. `words` are Python's."""
     start = _without("--readonly", advised.share, _without("--share", advised.readonly, start))
-    command = _line([*start, *_flags(advised), *words])
+    command = line_of([*start, *_flags(advised), *words])
     if folder := advised.temporary_folder:
-        command = f'mkdir -p {_quoted(folder)} && TMPDIR="$PWD"/{_quoted(folder)} {command}'
+        command = f'mkdir -p {quoted(folder)} && TMPDIR="$PWD"/{quoted(folder)} {command}'
     return command if len(command) <= MAX_COMMAND_CHARS else ""
 
 
@@ -194,7 +193,7 @@ def ending_with(text: str, options: Options) -> str:
         return f"{text}; run: {command}"
     if not options or options.temporary_folder:
         return text
-    return f"{text}; add {_line(_flags(options))}, or in Python {', '.join(arguments_for(options))}"
+    return f"{text}; add {line_of(_flags(options))}, or in Python {', '.join(arguments_for(options))}"
 
 
 def without_ring(text: str, undoing: str = "") -> str:
@@ -203,24 +202,8 @@ def without_ring(text: str, undoing: str = "") -> str:
     Args:
         undoing: This command restores the files that the ring has changed.
     """
-    command = _line(["python", *sys.orig_argv[1:]])
+    command = line_of(["python", *sys.orig_argv[1:]])
     is_shown = _Run.start and len(command) <= MAX_COMMAND_CHARS
     if is_shown and undoing:
         return f"{text}; or restore your files and run it on this machine: {undoing} && {command}"
     return f"{text}; or run it on this machine: {command}" if is_shown else text
-
-
-def _line(words: Iterable[str]) -> str:
-    return " ".join(map(_quoted, words))
-
-
-def _quoted(word: str) -> str:
-    """Quote a word for a shell. Messages escape control characters, which only `$'…'` turns back."""
-    if is_plain(word):
-        return shlex.quote(word)
-    escaped = (letter if is_plain(letter) and letter not in "\\'" else _as_bytes(letter) for letter in word)
-    return f"$'{''.join(escaped)}'"
-
-
-def _as_bytes(letter: str) -> str:
-    return "".join(f"\\x{byte:02x}" for byte in os.fsencode(letter))

@@ -11,6 +11,7 @@ import click
 from mapreduce.errors import UsageError
 from mapreduce.system.plain_text import plain
 from mapreduce.system.sharing.paths import configured_names
+from mapreduce.system.shell_words import quoted
 from p2p.chaos.answers import Comparison
 from p2p.chaos.programs import ScriptProgram
 from p2p.chaos.project import Project, is_outside, leads_to_users_files
@@ -76,10 +77,10 @@ def _checked_script(words: Sequence[str], readonly_paths: list[Path]) -> list[st
 def _warn_of_missing_links(project: Project) -> None:
     if not project.left_out:
         return
-    link = plain(min(project.left_out))
+    link = min(project.left_out)
     more = f" and {len(project.left_out) - 1} more" if len(project.left_out) > 1 else ""
-    text = f"the copy lacks the link {link}{more}, which leads out of the project"
-    click.echo(f"warning: {text}; if the script reads it, add --readonly {link}", err=True)
+    text = f"the copy lacks the link {plain(link)}{more}, which leads out of the project"
+    click.echo(f"warning: {text}; if the script reads it, add --readonly {quoted(link)}", err=True)
 
 
 def _named(context: click.Context, option: str) -> list[str]:
@@ -98,6 +99,6 @@ def _check_argument(word: str, readonly: Sequence[Path]) -> None:
     for path in map(os.path.expanduser, (word, word.partition("=")[2])):
         if path and "\n" not in path and leads_to_users_files(path, readonly):
             raise UsageError(
-                f"{_RULE}, and {path} is outside: add --readonly {path} if the script only reads it, "
+                f"{_RULE}, and {path} is outside: add --readonly {quoted(path)} if the script only reads it, "
                 "or else name a path inside"
             )

@@ -8,6 +8,7 @@ from collections.abc import Collection, Mapping
 import click
 
 from mapreduce.interfaces.cli.console import Guarded
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.spelling import closest
 
 _HELP = "Peer-to-peer MapReduce without a master: start peers, submit to any of them."
@@ -86,7 +87,7 @@ def _unknown(name: str, known: Collection[str]) -> str:
     from mapreduce.packing.user_code.finding import example_named
 
     if name.endswith(".py") or example_named(name):
-        return f"there is no command {name!r}; to run it as a job: ringreduce run {name} INPUT…"
+        return f"there is no command {name!r}; to run it as a job: ringreduce run {quoted(name)} INPUT…"
     return f"there is no command {name!r}{closest(name, known)}"
 
 

@@ -6,7 +6,6 @@ Only click is imported here; what a command needs is imported when it runs.
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +17,7 @@ from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Seconds
 from mapreduce.system.peer_names import name_of
 from mapreduce.system.plain_text import plain
+from mapreduce.system.shell_words import line_of, quoted
 
 if TYPE_CHECKING:
     from p2p.client.connection import Client
@@ -173,14 +173,14 @@ def same_swarm(command: str, *arguments: str) -> str:
     """Return a command line that asks the ring of the present command, to be pasted as it is."""
     given = click.get_current_context().params
     flags = _flags(given["peer"], given["keys"], given["cluster"])
-    return f"ringreduce {command} {shlex.join(arguments)} {flags}"
+    return f"ringreduce {command} {line_of(arguments)} {flags}"
 
 
 def _flags(peer: str, keys: Path | None, cluster: str | None) -> str:
     ctx = click.get_current_context(silent=True)
     via = ctx.meta.get(_VIA) if ctx else None
     named = {"--peer": peer, "--via": via, "--keys": keys, "--cluster": cluster}  # the token is a secret
-    return " ".join(f"{flag} {shlex.quote(str(value))}" for flag, value in named.items() if value is not None)
+    return " ".join(f"{flag} {quoted(str(value))}" for flag, value in named.items() if value is not None)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

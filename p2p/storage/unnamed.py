@@ -28,7 +28,6 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import os
-import shlex
 import shutil
 import sys
 import tempfile
@@ -37,6 +36,7 @@ from pathlib import Path
 
 from mapreduce.system.durable import sync, sync_directory
 from mapreduce.system.optional_files import names_in, read_in, state_directory
+from mapreduce.system.shell_words import quoted
 from p2p.blobs import is_blob
 from p2p.storage.directory import LOCK_FILE, unusable
 from p2p.storage.mounts import unmount_below
@@ -165,7 +165,7 @@ def _has_data(directory: Path) -> bool:
 
 def _tell(folder: Path, which: str) -> None:
     command = read_in(str(folder), NOTE).strip() or "ringreduce peer"
-    path = shlex.quote(str(folder))
+    path = quoted(str(folder))
     _say(
         f"warning: {which} run without --data may have left the last copy of files, caches or unfetched "
         f"results.\n  To use them:     {command} --data {path}\n  To remove them:  rm -r {path}"

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import atexit
 import os
-import shlex
 import sys
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -44,6 +43,7 @@ from mapreduce.reports.traces.run_summary import EQUAL_PREFIX, SAFE_PREFIX, coun
 from mapreduce.system.line_starts import say
 from mapreduce.system.optional_files import names_in, read_in, state_directory
 from mapreduce.system.sharing.paths import is_below
+from mapreduce.system.shell_words import line_of
 from mapreduce.system.warning_lines import PREFIX
 from mapreduce.tasks.caching import projects
 from mapreduce.tasks.caching.cached import FAIL, WAIT, Cached
@@ -500,7 +500,7 @@ class CacheUse:
             return ""
         folder = os.path.relpath(os.path.realpath(keep_in))
         where = [] if folder == os.path.normpath(DEFAULT_KEEP_IN) else ["--keep-in", folder]
-        copying = shlex.join(["ringreduce", "kept", "--copy", self.cached.name, *where])
+        copying = line_of(["ringreduce", "kept", "--copy", self.cached.name, *where])
         state = f"has {counted(self.rows_before, 'usable result')}" if self._summary.rows else "is not"
         return (
             f"{state} on the ring, but this machine has {counted(rows, 'result')} of that name; to use them, "
@@ -512,7 +512,7 @@ class CacheUse:
             return "begins empty on the ring"
         if len(self._occasion.action.began_ns) > 1 or self._occasion.caches.names():
             return "begins empty"  # the folder is the usual one, or has just been named
-        fetching = shlex.join(["ringreduce", "kept", "--fetch", self.cached.name])
+        fetching = line_of(["ringreduce", "kept", "--fetch", self.cached.name])
         return (
             f"begins empty in {os.path.abspath(self._occasion.keep_in)}; if you have results elsewhere, pass "
             f"their folder as keep_in= to the session, or get a ring's with: {fetching}"

@@ -78,6 +78,7 @@ from mapreduce.records.outputs.staging import StagedPart, Staging
 from mapreduce.records.readers import bad_records
 from mapreduce.records.shuffle.run_table import RunTable
 from mapreduce.reports.traces.journal import MEASURES
+from mapreduce.system.databases import refuse_without_log
 from mapreduce.system.excerpts import LEFT_OUT
 from mapreduce.system.machine import current_directory
 from mapreduce.system.own_secrets import own_mask
@@ -504,6 +505,7 @@ def _shifted(measures: bytes, offset_s: float) -> bytes:
 def _stored(store: Store, name: str, path: str, work_dir: str) -> tuple[str, str]:
     """Put a side file into the store; see `Manifest.side_files`."""
     if not os.path.isdir(path):
+        refuse_without_log(path)
         return store.add_file(path), os.path.basename(path)
     packed = os.path.join(work_dir, "side.tar")
     pack_directory(name, path, packed)

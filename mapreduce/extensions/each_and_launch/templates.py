@@ -13,8 +13,8 @@ in a phrase, unless that is `_DATA`            nothing: the file fails
 elsewhere, or behind syntax of `_UNFOLLOWED`   nothing: the file fails
 =============================================  ===========================================================
 
-A *phrase* is a word with a quoted blank, `;`, `<` or `>`. Any program may hand one to a shell, as `flock -c`
-and `watch` do. So the lists below only name what is allowed: a shell that they lack is refused.
+A *phrase* is a word with a quoted blank, `;`, `<`, `>` or quote. Any program may run one as code, as `watch`,
+`flock -c` and `python -c` do. So the lists below only name what is allowed: what they lack is refused.
 """
 
 from __future__ import annotations
@@ -26,6 +26,7 @@ from dataclasses import dataclass
 from shlex import quote
 
 from mapreduce.errors import BadValue, UsageError
+from mapreduce.system.shell_words import quoted
 
 _VARIABLES = {
     "{}": "EACH_PATH",
@@ -174,9 +175,14 @@ class _Scanner:
             has_inner_quotes = re.search(r"['\"\\`]", command[scope.word_at + 1 : at])
             return None if has_inner_quotes else f"{name}_QUOTED"
         word = _WORD.findall(_SUBSTITUTION.sub("", command[scope.word_at :]))[0]
-        is_phrase = re.search(r"[\s;<>]", word)
+        is_phrase = re.search(r"[\s;<>]", word) or re.search("['\"]", _unquoted(word))
         may_reach_a_shell = not _is_data(word, earlier_words) or _INTO_SHELL.search(command)
         return None if is_phrase and may_reach_a_shell else name
+
+
+def _unquoted(word: str) -> str:
+    """Return a word without its outer quotes."""
+    return re.sub(r"""(?s)(\\.)|'([^']*)'|"((?:\\.|[^"\\])*)\"""", r"\1\2\3", word)
 
 
 def _is_data(word: str, earlier_words: str) -> bool:
@@ -202,6 +208,6 @@ def variables_for(path: str, out: str) -> dict[str, str]:
     return found | {f"{name}_QUOTED": quote(value) for name, value in found.items()}
 
 
-def shown_command(command: str, variables: Mapping[str, str], escape: Callable[[str], str] = quote) -> str:
+def shown_command(command: str, variables: Mapping[str, str], escape: Callable[[str], str] = quoted) -> str:
     """Return a command with the escaped names in it, which is not for a shell to run."""
     return re.sub(_PLACEHOLDER, lambda found: escape(variables[_VARIABLES[found[0]]]), command)

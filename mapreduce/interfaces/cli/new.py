@@ -8,7 +8,6 @@ from __future__ import annotations
 import keyword
 import os
 import re
-import shlex
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -17,6 +16,7 @@ import click
 from mapreduce.errors import UsageError
 from mapreduce.interfaces.cli.console import Command
 from mapreduce.packing.user_code.code import module_name
+from mapreduce.system.shell_words import quoted
 
 _JOB = '''\
 """Count how often each word occurs.
@@ -94,5 +94,5 @@ def new(path: str) -> None:
     except OSError as error:
         raise UsageError(f"cannot create {error.filename or job}: {error.strerror}") from None
     click.echo(f"{job}\n{test}")
-    click.echo(f"run it:   ringreduce run {shlex.quote(str(job))} INPUT", err=True)
-    click.echo(f"test it:  pytest {shlex.quote(str(test))}", err=True)
+    click.echo(f"run it:   ringreduce run {quoted(str(job))} INPUT", err=True)
+    click.echo(f"test it:  pytest {quoted(str(test))}", err=True)

@@ -144,8 +144,8 @@ class JobOptions(TypedDict, total=False):
         "pairs", "--param", "Parameters of the job, found in task.params; the flag may be repeated.")]
     env: Annotated[Mapping[str, str | None] | Sequence[str] | None, Option(
         "variables", "--env", "Set an environment variable in the job's tasks. A name without a value "
-        "gets the value that it has on this machine, and peers:NAME says that each peer has its own. The "
-        "flag may be repeated.", metavar="NAME[=VALUE]")]
+        "gets the value that it has on this machine, and peers:NAME or peers:/PATH says that each peer has "
+        "its own. The flag may be repeated.", metavar="NAME[=VALUE]")]
     send_imports: Annotated[bool, Option(
         "flag", "--send-imports/--no-send-imports", "Send the modules of yours that the job imports, and "
         "send peers the packages that they lack. If off, send only the files beside the job and the packages "

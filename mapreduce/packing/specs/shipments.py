@@ -43,7 +43,7 @@ from mapreduce.packing.user_code.imported_names import in_items, in_pickle
 from mapreduce.packing.user_code.versions import PROCESSORS, own_processor, parse_platform
 from mapreduce.packing.user_code.whose_code import ENGINE_MODULES
 from mapreduce.plan import LAUNCH_STEP
-from mapreduce.planned import PlannedJob
+from mapreduce.planned import ARROW_MODULES, PlannedJob
 from mapreduce.records.inputs.split_planning import InputSource
 from mapreduce.records.outputs.part_workers import EachPart
 from mapreduce.system.changes.stamps import Stamp, stamp_of
@@ -210,22 +210,21 @@ class Shipment:
 
 def needed_by_engine(job: PlannedJob, options: JobOptions, sources: Sequence[InputSource]) -> list[str]:
     """Return the modules that tasks import to read a job's inputs and parameters, and to write its result."""
-    readers = {type(step.reader).__name__ for step in job.steps_with_sides.values()}
-    has_tables = "Parquet" in readers or any(step.uses_tables for step in job.steps.values())
-    writes_parquet = (options["out_format"] or "").startswith("parquet")
-    names = ["numpy", "pyarrow"] if has_tables or writes_parquet else []
+    steps = job.steps_with_sides.values()
+    names = [name for step in steps for name in step.needed_modules]
+    if (options["out_format"] or "").startswith("parquet"):
+        names += ARROW_MODULES
+    reads_records = any(type(step.reader).__name__ == "Records" for step in steps)
     if LAUNCH_STEP in job.steps:
         names += job.steps[LAUNCH_STEP].mapper.imports  # type: ignore[union-attr]
     last = job.steps[job.last_step].mapper
     if isinstance(last, EachPart):
         names += [*last.imports, *_file_systems([last.url])]
-    if "Warc" in readers:
-        names.append("warcio")
     if options["params"]:
         with suppress(Exception):  # `spec_of` refuses parameters that cannot travel
             names += in_pickle(pickle.dumps(options["params"], 5))
     for source in sources:
-        if is_from_memory(source) or (source.name == "records" and "Records" in readers):
+        if is_from_memory(source) or (source.name == "records" and reads_records):
             with suppress(OSError):  # a step that is reused has not written them
                 names += in_items(source.path)
     return names + _file_systems([*(source.path for source in sources), str(options["output"])])

@@ -29,7 +29,7 @@ from typing import Any, NamedTuple
 from mapreduce.errors import JobDefinitionError, JobError, UsageError
 from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 from mapreduce.packing.user_code.held_sources import script_content
-from mapreduce.system.machine_variables import PEERS_OWN
+from mapreduce.system.machine_variables import peers_own_variable
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.own_secrets import hiding, own_mask
 from mapreduce.system.warning_lines import warn
@@ -68,8 +68,8 @@ class Environment(NamedTuple):
 def variables_of(given: Any) -> dict[str, str]:
     """Return the variables of the option `env`: a dict, or texts of the form NAME or NAME=VALUE.
 
-    A name without a value takes the one of this process. `peers:NAME` leaves each peer its own; see
-    `mapreduce.system.machine_variables`. No message repeats a value.
+    A name without a value takes the one of this process. `peers:NAME` and `peers:PATH` leave each peer its
+    own; see `mapreduce.system.machine_variables`. No message repeats a value.
 
     Raises:
         TypeError: names or values are not text.
@@ -103,10 +103,12 @@ def _checked(name: object, value: object) -> tuple[str, str]:
     if not isinstance(name, str) or not isinstance(value, str | None):
         raise TypeError("env: names and values must be text")
     if name.startswith("peers:") and not value:
-        name, value = PEERS_OWN + name.removeprefix("peers:"), ""
+        name, value = peers_own_variable(name.removeprefix("peers:")), ""
     is_valid_name = name.isascii() and name.replace(".", "_").replace("-", "_").isidentifier()
     if not is_valid_name:
-        raise UsageError("--env takes NAME, NAME=VALUE or peers:NAME, with letters, digits and _ in the name")
+        raise UsageError(
+            "--env takes NAME, NAME=VALUE, peers:NAME or peers:/PATH, with letters, digits and _ in a name"
+        )
     if value is None:
         value = os.environ.get(name)
     if value is None:

@@ -35,6 +35,7 @@ from mapreduce.records.outputs.listed_files import RUNS, is_folder_part, listed_
 from mapreduce.records.outputs.publishing import SUCCESS, TEMPORARY, folders_of
 from mapreduce.records.outputs.remote_outputs import RemoteOutput
 from mapreduce.records.outputs.staging import FOLDER, PROBE
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 
 PARALLEL_REQUESTS = 16
@@ -85,7 +86,7 @@ class UrlDirectory(RemoteOutput):
         what = "all of it" if table == self._name else "the output around it"
         return self._refusal(
             f"a job is publishing {what}, or was killed meanwhile; wait, repeat that job, or run "
-            f"'ringreduce finish-output {table}'"
+            f"'ringreduce finish-output {quoted(table)}'"
         )
 
     def _complete_table_runs(self, found: dict[str, int]) -> bool:

@@ -47,6 +47,11 @@ class Warc(FromStart):
     gives_pairs: ClassVar[bool] = False
     batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
 
+    @property
+    def needed_modules(self) -> tuple[str, ...]:
+        """What tasks import to read with it. Peers that lack these get them."""
+        return ("warcio",)
+
     def __post_init__(self) -> None:
         check_positive("max_record_bytes", self.max_record_bytes)
         _records_of(io.BytesIO())

@@ -11,6 +11,7 @@ from typing import Any, ClassVar
 
 from mapreduce.errors import JobDefinitionError
 from mapreduce.plan import Split
+from mapreduce.planned import ARROW_MODULES
 from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.field_types import check_types
 from mapreduce.records.readers.folders import OF_DELTA
@@ -62,6 +63,11 @@ class Parquet:
     splittable: ClassVar[bool] = True
     has_typed_columns: ClassVar[bool] = True
     batch_kinds: ClassVar[tuple[str, ...]] = ("records",)
+
+    @property
+    def needed_modules(self) -> tuple[str, ...]:
+        """What tasks import to read with it. Peers that lack these get them."""
+        return ARROW_MODULES
 
     def __post_init__(self) -> None:
         from mapreduce.records.columns import require_arrow

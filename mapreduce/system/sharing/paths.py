@@ -18,7 +18,6 @@ Shell: reads the settings and the current directory.
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, replace
 
@@ -28,6 +27,7 @@ from mapreduce.system.optional_files import read_in
 from mapreduce.system.settings_file import SETTINGS_FILE, read_settings
 from mapreduce.system.sharing.outside import alias_of, is_system_folder, split_at_wildcard
 from mapreduce.system.sharing.patterns import is_machines_own, matches, may_match_below, names_key_file
+from mapreduce.system.shell_words import quoted
 
 VARIABLE = "RINGREDUCE_SHARE"
 _AFTER_BASE = "//"  # no normalised path has this
@@ -264,7 +264,7 @@ def with_parents(path: str) -> Iterator[str]:
 def how_to_share(paths: Iterable[str]) -> str:
     """Return the remedy for paths that peers lack."""
     names = list(paths)
-    options = " ".join(f"--share {shlex.quote(name)}" for name in names)
+    options = " ".join(f"--share {quoted(name)}" for name in names)
     return f"add {options}, or {', '.join(map(repr, names))} to share=[…]"
 
 

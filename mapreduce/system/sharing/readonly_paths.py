@@ -9,7 +9,6 @@ Shell: reads the settings and the current directory.
 from __future__ import annotations
 
 import os
-import shlex
 from collections.abc import Iterable
 from dataclasses import replace
 
@@ -24,6 +23,7 @@ from mapreduce.system.sharing.paths import (
     shared_paths,
     split_pattern,
 )
+from mapreduce.system.shell_words import quoted
 
 
 def readonly_paths(given: object, source: str = "readonly", project: str = "") -> SharedPaths:
@@ -94,7 +94,7 @@ def all_as_shared(shared: SharedPaths) -> SharedPaths:
 def how_to_read(paths: Iterable[str]) -> str:
     """Return the remedy for paths that peers lack, and that tasks only read."""
     names = tuple(paths)
-    options = " ".join(f"--readonly {shlex.quote(name)}" for name in names)
+    options = " ".join(f"--readonly {quoted(name)}" for name in names)
     return f"add {options}, or {', '.join(map(repr, names))} to readonly=[…]"
 
 

@@ -11,6 +11,7 @@ from hashlib import blake2b
 
 from mapreduce.system.changes.contents import read_range
 from mapreduce.system.changes.digest_cache import fast_digest
+from mapreduce.system.databases import pending_log
 from mapreduce.system.secret_names import ISSUED, MERE_KEY, SECRET_WORD
 
 SETTINGS_BYTES = 32 << 10  # a larger file is not searched for keys, which takes 0.1 s for each MiB
@@ -53,9 +54,8 @@ def state_of_file(path: str) -> bytes:
     try:
         start = read_range(path, 0, SETTINGS_BYTES + 1)
         if start.startswith(_SQLITE):  # its latest transactions may be in a second file
-            log = f"{path}-wal"
-            has_log = os.path.isfile(log) and os.path.getsize(log) > 0
-            return (fast_digest(path) + (fast_digest(log) if has_log else "")).encode()
+            log = pending_log(path)
+            return (fast_digest(path) + (fast_digest(log) if log else "")).encode()
         if len(start) > SETTINGS_BYTES:
             return fast_digest(path).encode()
     except OSError:

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.optional_files import bytes_in
+from mapreduce.system.shell_words import quoted
 from mapreduce.tasks.noticing import command_start
 
 _LISTING = ".ringreduce-decoys"
@@ -32,7 +33,7 @@ def decoys_for(keys: Mapping[str, str], option: str) -> dict[str, str]:
     warn_of_key_files(keys.values(), option)  # a compiled library that reads a decoy cannot name the option
     messages = {
         name: f"{os.path.relpath(path)} was not sent, because it looks like a key file; to send it, add "
-        f"{option} {shlex.quote(os.path.relpath(path))}"
+        f"{option} {quoted(os.path.relpath(path))}"
         for name, path in sorted(keys.items())
     }
     texts = {name: f"echo {shlex.quote(message)} >&2; exit 1\n" for name, message in messages.items()}

@@ -19,6 +19,7 @@ from mapreduce.system.exclusions import how_to_exclude
 from mapreduce.system.machine import current_directory
 from mapreduce.system.next_command import Options, advising, ending_with, is_shared_already
 from mapreduce.system.plain_text import plain_lines
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.judge import OF_PATHS, Finding, Rules, Verdict, Weight, verdicts_on
@@ -28,6 +29,7 @@ from mapreduce.tasks.noticing.this_machine import (
     ThisMachine,
     dotenv_names,
     dotenv_path,
+    from_home,
     relative,
 )
 
@@ -215,7 +217,7 @@ def _as_spelt_here(notices: list[Notice]) -> list[Notice]:
     ]
     notices = [
         notice._replace(subject=os.path.expanduser(notice.subject))
-        if notice.kind == kinds.PACKAGE_READ
+        if notice.kind in kinds.FROM_HOME
         else notice
         for notice in notices
     ]
@@ -278,6 +280,13 @@ def _tell_of_files(verdicts: list[Verdict]) -> None:
 
 def _of_files(verdicts: list[Verdict]) -> Difference:
     difference = of_missed_paths(_paths(verdicts), _findings(verdicts), _written(verdicts))
+    outside = [path for path in _paths(verdicts) if os.path.isabs(path) and not _machine.is_in_project(path)]
+    if outside and not (rule.has_stand_in() or difference.options.temporary_folder):
+        is_written = outside[0] in _written(verdicts)  # the next task writes another name
+        own = quoted(f"peers:{from_home(os.path.dirname(outside[0]) if is_written else outside[0])}")
+        difference = difference._replace(
+            finding=f"{difference.finding} (if each peer has its own: --env {own})"
+        )
     # A package makes its paths absolute by itself.
     spelt_by_user = [verdict for verdict in verdicts if verdict.notice.kind != kinds.PACKAGE_READ]
     if any(os.path.isabs(path) and _machine.is_in_project(path) for path in _paths(spelt_by_user)):

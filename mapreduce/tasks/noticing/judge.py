@@ -12,8 +12,8 @@ weight          the code has met
 `REMARK`        what a library uses for itself, or what may be meant to differ between machines
 ==============  ======================================================================================
 
-A program that was written for peers may mean a peer's own files by an absolute path outside the project. One
-that was written for one machine does not. So the weight of such a path depends on the `Rules`.
+The user's data weighs the same inside and outside the project. A path that is meant to be each peer's own is
+declared with `peers:PATH`, and gives no notice.
 `mapreduce.system.difference_rule` says what becomes of each weight.
 
 The judge touches nothing: it asks a `Machine`.
@@ -160,7 +160,7 @@ def _is_tolerated(verdict: Verdict, machine: Machine, rules: Rules) -> bool:
         return False
     if path.startswith(_MASKED):  # it may be absolute, and this machine's very file
         return True
-    if isabs(path) and (not machine.is_in_project(path) or machine.is_hidden_in_home(path)):
+    if isabs(path) and (machine.is_of_system(path) or machine.is_hidden_in_home(path)):
         return True
     # A peer that was started by hand may have a copy of the project.
     return verdict.finding is Finding.OTHER and _part(notice, 2) == machine.content_mark(path) != ""
@@ -321,12 +321,17 @@ def _is_output(notice: Notice, machine: Machine, rules: Rules) -> bool:
     folder = dirname(normpath(notice.subject))
     if _is_hidden(notice.subject) or machine.is_temporary_folder(folder):
         return False
-    if rules.is_detached:  # the script would have made the folder here
-        while folder != dirname(folder) and not machine.is_temporary_folder(folder):
-            folder = dirname(folder)
-        return not machine.is_temporary_folder(folder)
+    here = _inode(machine.file_mark(folder))
+    if rules.is_detached or not here:  # the code would have made the folder here
+        return not _is_below_temporary(folder, machine)
     # On a network file system the folder is the same, though the file may show late or be gone already.
-    return _inode(machine.file_mark(folder)) not in ("", _part(notice, 1))
+    return here != _part(notice, 1)
+
+
+def _is_below_temporary(folder: str, machine: Machine) -> bool:
+    while folder != dirname(folder) and not machine.is_temporary_folder(folder):
+        folder = dirname(folder)
+    return machine.is_temporary_folder(folder)
 
 
 def _is_here(notice: Notice, machine: Machine) -> bool:

@@ -47,6 +47,7 @@ LISTED: Final = "listed"  # a folder that lacks some of the user's files
 UNREACHED: Final = "unreached"  # an absolute path that its host cannot show; the mark is the reason
 OVERFLOW: Final = "overflow"  # it has used more paths than are noted
 
+FROM_HOME: Final = (READ, PACKAGE_READ)  # their subjects may begin with "~/"
 DOTENV: Final = ".env"  # the subject of `NO_DOTENV`
 MISSING: Final = "missing"  # the mark of a module
 SOUGHT: Final = "sought"  # the mark of a missing program that the code has not tried to start

@@ -1,8 +1,8 @@
 """Lets a peer tell whether a job's tasks may have lacked what its absent submitter has.
 
 Only the submitter can judge notices. So it sends along its `known_names`: digests of facts about its machine.
-They name its variables, the entries of its current directory, and its exclusions. They say nothing of
-contents or passwords. What these facts cannot clear is left to a client that can ask the `judge`.
+They name its variables, the entries of its current directory and its home, and its exclusions. They say
+nothing of contents or passwords. What these facts cannot clear is left to a client that can ask the `judge`.
 
 Shell: looks at this machine's variables and current directory.
 """
@@ -36,6 +36,7 @@ def known_names() -> bytes:
     facts = [
         *_of_variables(),
         *_of_entries(exclusions),
+        *(f"~/{name}" for name in names_in(os.path.expanduser("~"))[:MAX_ENTRIES] if name[0] != "."),
         *(f"excluded {pattern.strip('/')}" for pattern in exclusions.patterns[:MAX_ENTRIES]),
         f"folder {current_directory()}",
         f"host {host_name()}",

@@ -191,7 +191,7 @@ def _note_unobserved_writes(scope: WorkerScope) -> None:
         names = scope.new_names()
     for name in names:
         observed = (os.path.normpath(path).partition(os.sep)[0] for path in scope.seen[notices.WROTE])
-        if name not in observed:
+        if name not in observed and not scope.is_peers_own(os.path.join(scope.path, name)):
             scope.keep(notices.WROTE, notices.UNKNOWN_WRITER + name)
 
 

@@ -2,7 +2,7 @@
 
 Theory
 ------
-An absolute path usually names a location on the worker on purpose. It counts in three cases:
+An absolute path often names a location that every machine has. It counts in three cases:
 
 - The program itself did not find it. Or a library did not, and the path is in the submitter's project or in
   an argument that the program has given to the library.
@@ -12,7 +12,9 @@ An absolute path usually names a location on the worker on purpose. It counts in
 
 A write into a missing folder counts as a search for that folder. With `share`, what the working folder
 provides does not count, unless it is missed in another spelling, or may hold a key. Nor do writes into it,
-which the peer observes itself.
+which the peer observes itself. Nor does what the user has declared each peer's own, by `peers:PATH`.
+
+A missed path in the worker's home is also reported from `~`, since the submitter's home is another folder.
 
 Shell: looks at files.
 """
@@ -26,9 +28,11 @@ from contextlib import suppress
 
 from mapreduce.packing.user_code.whose_code import is_installed, is_users_file
 from mapreduce.system.key_files import KEY_ENDINGS
+from mapreduce.system.machine_variables import peers_own_paths
 from mapreduce.system.path_texts import folder_of, is_spelt_as_path, lacks_folder
+from mapreduce.system.sharing.paths import is_below
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import listings, notices
+from mapreduce.tasks.noticing import hooks, listings, notices
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, PathUse, Whose
 from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
 from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, from_home
@@ -68,6 +72,7 @@ class WorkerScope:
         self._twins = Twins()
         self._names: set[str] = set()
         self._listed_as = ""
+        self._own_paths: list[str] | None = None
         with suppress(OSError):
             self.path = os.getcwd()
         self.new_names()
@@ -79,6 +84,7 @@ class WorkerScope:
         self.globs.clear()
         self.shared_globs.clear()
         self._sought_by_packages.clear()
+        self._own_paths = None
         self.serves_calls = False
         self.is_unedited = False
         self.new_names()  # what appeared between two jobs is the work of neither
@@ -93,7 +99,21 @@ class WorkerScope:
     def keep_path(self, kind: str, path: str) -> None:
         """Note a path as the client knows it, together with its location on this machine."""
         with suppress(OSError):  # the task may have removed its current directory
-            self.keep(kind, self.on_client(path), os.path.abspath(path))
+            location = os.path.abspath(path)
+            if self.is_peers_own(location):
+                return
+            self.keep(kind, self.on_client(path), location)
+            is_in_home = os.path.isabs(path) and from_home(location) != location
+            if kind in notices.FROM_HOME and is_in_home and in_working_folder(path) is None:
+                self.keep(kind, from_home(location), location)
+
+    def is_peers_own(self, location: str) -> bool:
+        """Whether the user has said that an absolute path is meant to be each peer's own."""
+        if self._own_paths is None:  # the job's variables are set by now
+            with hooks.unheard():
+                given = map(os.path.expanduser, peers_own_paths(os.environ))
+                self._own_paths = [os.path.normpath(os.path.join(self.path, path)) for path in given]
+        return any(is_below(location, path) for path in self._own_paths)
 
     def may_differ(self, path: str, access: Access) -> bool:
         """See `Scope.may_differ`."""
@@ -218,8 +238,6 @@ class WorkerScope:
             if len(self._sought_by_packages) < notices.MAX_REMEMBERED:
                 self._sought_by_packages.add(whole)
             self.keep_path(notices.PACKAGE_READ, path)
-            if from_home(whole) != whole and in_working_folder(path) is None:
-                self.keep(notices.PACKAGE_READ, from_home(whole), whole)
 
     def _counts(self, use: PathUse) -> bool:
         path = use.path

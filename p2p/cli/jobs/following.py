@@ -7,7 +7,6 @@ Only what the commands' definitions need is imported here; the rest is imported 
 
 from __future__ import annotations
 
-import shlex
 import sys
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
@@ -19,6 +18,7 @@ import click
 from mapreduce.errors import JobError
 from mapreduce.interfaces.cli.console import interruptible, told_if_full
 from mapreduce.records.inputs.names import is_ring, is_url
+from mapreduce.system.shell_words import line_of
 from p2p.cli.extensions import deliver_script
 from p2p.cli.options import Where, split_addresses
 
@@ -117,7 +117,7 @@ class FollowOptions:
         if self.shown_output is not None and self.overwrite:
             words.append("--overwrite")
         words += (word for path in self.share for word in ("--share", path))
-        return f"come back with  ringreduce attach {shlex.join([job, *words])} {self.where.flags}"
+        return f"come back with  ringreduce attach {line_of([job, *words])} {self.where.flags}"
 
     def through(self, addresses: Sequence[str]) -> FollowOptions:
         """Return these options with the peer that a client now talks to: the given ones may have died."""

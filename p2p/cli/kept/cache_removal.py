@@ -5,11 +5,10 @@ A folder that has never used the cache removes all of it, as an operator who cle
 
 from __future__ import annotations
 
-import shlex
-
 import click
 
 from mapreduce.system.plain_text import counted, plain, some_of
+from mapreduce.system.shell_words import line_of
 from mapreduce.tasks.caching import projects
 from mapreduce.tasks.caching.notes import OPENED_BY, note
 from p2p.cli.kept.listing import VERSION_CHARS
@@ -39,7 +38,7 @@ def remove_cache(name: str, place: Place) -> list[str]:
         plain(
             f"{counted(one.rows, 'result')} on the ring stay for the project "
             f"{some_of(projects.owners_to_spare(one, project))}; to remove them all the same, run: "
-            + shlex.join(
+            + line_of(
                 ["ringreduce", "kept", "--remove", name, "--version", one.version.hex()[:VERSION_CHARS]]
             )
         )

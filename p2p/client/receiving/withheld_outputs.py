@@ -14,6 +14,7 @@ from mapreduce.errors import UsageError
 from mapreduce.reports.traces.amendments import Amendment
 from mapreduce.reports.traces.run_summary import UNPUBLISHED_PREFIX
 from mapreduce.system.plain_text import some_of
+from mapreduce.system.shell_words import quoted
 from mapreduce.tasks.noticing.possible_lacks import possible_lacks
 from p2p.blocks import RING
 from p2p.client.amending import amend_on_ring
@@ -40,14 +41,14 @@ def refuse_lacks(handle: JobHandle, request: Deliver) -> None:
     overwrite = " --overwrite" if request.overwrite else ""
     raise UsageError(
         f"its tasks did not use your {some_of(lacks)}; where you submitted it, run "
-        f"'ringreduce result {request.job[:ID_CHARS]} -o {request.output}{overwrite}'"
+        f"'ringreduce result {request.job[:ID_CHARS]} -o {quoted(request.output)}{overwrite}'"
     )
 
 
 def mark_withheld(handle: JobHandle, output: str, *, is_withheld: bool) -> None:
     """Set or clear the mark of a job's ring output."""
     start = f"{UNPUBLISHED_PREFIX}{handle.id[:ID_CHARS]} -o "
-    name = start + output.removesuffix("/")
+    name = start + quoted(output.removesuffix("/"))
     tally = name if len(name) <= MAX_COUNTER_CHARS else f"{start}{RING}NAME"
     amendment = Amendment(tallies={tally: int(is_withheld)})
     amend_on_ring(handle.client.keys, handle.client.addresses, handle.id, amendment)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import sqlite3
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from threading import Timer
 from unittest import mock
@@ -112,6 +114,44 @@ def test_a_dataset_gives_no_rows_and_a_pool_loses_no_file_silently(peer: str, ke
         rr.Pool(1, on=ring) as pool,
     ):
         pool.apply(eval("lambda: open('out1', 'w').close()", {}))
+
+
+@pytest.mark.pinned
+def test_a_file_in_the_home_is_missed_unless_each_peer_is_said_to_have_its_own(
+    peer: str, keys_directory: Path, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(home := tmp_path_factory.mktemp("home")))
+    (home / "opted-out.txt").touch()
+    function = eval("lambda _: os.path.exists(os.path.expanduser('~/opted-out.txt'))", {"os": os})
+    ring = rr.Swarm(peer, keys=keys_directory)
+    with rr.session(ring), pytest.raises(rr.ShareFailed, match=r"--env 'peers:~/opted-out\.txt'.* --share"):
+        rr.items([0]).map(function).collect()
+    with rr.session(ring, env=["peers:~/opted-out.txt"]):
+        assert rr.items([0]).map(function).collect() == [False]
+
+
+@pytest.mark.pinned
+@pytest.mark.parametrize("option", ["side_files", "share"])
+def test_a_database_travels_with_its_last_commits_or_not_at_all(
+    option: str, peer: str, keys_directory: Path
+) -> None:
+    path = "rr.task.side_file('shop.db')" if option == "side_files" else "'shop.db'"
+    query = (
+        f"lambda _: sqlite3.connect('file:' + {path} + '?immutable=1', uri=True).execute(QUERY).fetchone()"
+    )
+    price = eval(query, {"sqlite3": sqlite3, "rr": rr, "QUERY": "select price from prices"})
+
+    def prices() -> list[object]:
+        with rr.session(rr.Swarm(peer, keys=keys_directory), **{option: ["shop.db"]}):
+            return rr.items([0]).map(price).collect()
+
+    with closing(sqlite3.connect("shop.db", isolation_level=None)) as database:
+        database.executescript("create table prices as select 1 as price; pragma journal_mode = wal")
+        database.execute("update prices set price = 2")
+        with pytest.raises((rr.InputError, rr.ShareFailed), match="wal_checkpoint"):
+            prices()
+        database.execute("pragma wal_checkpoint(truncate)")
+        assert prices() == [(2,)]
 
 
 def test_a_task_that_raises_names_all_that_it_has_lacked(ringreduce: Run, peer: str) -> None:

@@ -11,8 +11,8 @@ laptop    the laptop does not reach one peer
 cut-off   the followed peer loses the other two; the job goes on, and is not resubmitted
 ========  ==============================================================================================
 
-What must always hold: the parts are those of the embedded engine, and only a cut makes a peer suspect. A closed port is
-named by `health`, `members`, `submit` and the logs, and its peer returns when it opens.
+What must always hold: the parts are those of the embedded engine, and only a cut makes a peer suspect.
+A closed port is named by `health`, `members`, `submit` and the logs, and its peer returns when it opens.
 
 This module starts processes and needs root.
 """

@@ -6,7 +6,6 @@ import os
 import pickle
 import re
 import select
-import shlex
 import stat
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -38,6 +37,7 @@ from mapreduce.system.sharing.paths import VARIABLE as SHARE_VARIABLE
 from mapreduce.system.sharing.paths import SharedPaths, configured_paths, shared_paths
 from mapreduce.system.sharing.readonly_paths import configured_readonly
 from mapreduce.system.sharing.share_advice import options_for
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing.this_machine import is_users_data, value_mark
 from p2p.cli.jobs.following import FollowOptions
@@ -186,7 +186,7 @@ def _checkpoints(given: Sequence[str], seen: SharedPaths) -> tuple[str, ...]:
         if not os.path.lexists(path) and not set(path).isdisjoint("*?"):
             raise UsageError(f"--checkpoint takes files and folders, not the pattern {plain(path)}")
         if name is None or not seen.covers(seen.without_alias(name)):
-            raise UsageError(f"--checkpoint {plain(path)} is not shared: add --share {plain(path)}")
+            raise UsageError(f"--checkpoint {plain(path)} is not shared: add --share {quoted(path)}")
         names.append(seen.without_alias(name))
     return tuple(names)
 
@@ -202,7 +202,7 @@ def _check_named_paths(command: Command, source: bytes, seen: SharedPaths, items
 
     def advice(paths: Sequence[str]) -> str:
         shares = options_for(paths, seen.project).share or paths
-        return plain("add " + " ".join(f"--share {shlex.quote(path)}" for path in shares))
+        return plain("add " + " ".join(f"--share {quoted(path)}" for path in shares))
 
     if named := list(filter(is_unshared, paths_in(command.arguments))):
         raise UsageError(

@@ -6,7 +6,6 @@ Fetching does not remove the result from the ring, so each of these commands can
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -22,6 +21,7 @@ from mapreduce.interfaces.cli.console import FAILED
 from mapreduce.records.inputs.names import is_url
 from mapreduce.system.plain_text import counted, plain, some_of
 from mapreduce.system.sharing.paths import is_below, shared_paths
+from mapreduce.system.shell_words import line_of, quoted
 from mapreduce.system.warning_lines import warn
 from p2p.cli.jobs.following import ID_CHARS, FollowOptions
 from p2p.client.user_files.named_paths import NamedPaths
@@ -155,7 +155,7 @@ def _waiting(job: str, problem: str, folder: str, options: FollowOptions) -> str
     way_back = options.way_back(job[:ID_CHARS])
     if not folder:
         return f"{start}: mount or make it, and {way_back}"
-    command = f"ringreduce attach {job[:ID_CHARS]} --share {plain(shlex.quote(folder))} {options.where.flags}"
+    command = f"ringreduce attach {job[:ID_CHARS]} --share {quoted(folder)} {options.where.flags}"
     if folder == os.curdir:
         return f"{start}: apply the changes, in the project's folder, with  {command}"
     return f"{start}: mount it, and {way_back}\nor, if it is gone for good, run in the project  {command}"
@@ -201,7 +201,7 @@ def _summary(run_note: RunNote, outcome: PassResult) -> str:
 def _remedies(job: str, paths: Sequence[str], options: FollowOptions) -> str:
     attach = f"ringreduce attach {job[:ID_CHARS]}"
     tops = sorted({_top_of(path) for path in paths})[:5]
-    shares = plain(shlex.join(word for top in tops for word in ("--share", top)))
+    shares = plain(line_of(word for top in tops for word in ("--share", top)))
     return (
         f"fetch the files with  {attach} -o DIR {options.where.flags}\n"
         f"or apply the changes, in the project's folder, with  {attach} {shares} {options.where.flags}"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import glob
 import os
 import re
-import shlex
 import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
@@ -31,6 +30,7 @@ from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.publishing import folders_of
 from mapreduce.reports.traces.run_summary import COMMANDS_DONE, COMMANDS_FAILED, FAILED_COMMANDS, count_lines
 from mapreduce.system.plain_text import counted, plain_lines
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
 from p2p.cli.jobs.submit import submit
@@ -130,7 +130,7 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
         there = new_files.stored if new_files else ()
         paths = _beside(name, named.beside) if name in local_inputs else []
         missed = next((path for path in paths if path not in side_files and path not in there), "")
-        remedy = f"add --side-file {shlex.quote(os.path.dirname(missed) or missed)}"
+        remedy = f"add --side-file {quoted(os.path.dirname(missed) or missed)}"
         return missed and f"the command names {shown(missed)}, but has not seen it; {remedy}"
 
     try:
@@ -316,7 +316,7 @@ def _without_keys(
     if key := min(unasked.intersection(_side_files(matched)), default=""):  # any program may read it
         raise UsageError(
             f"a pattern in the command matches {key}, which looks like a key file; to send it, add "
-            f"--side-file {shlex.quote(key)}; to run without it, add it to exclude"
+            f"--side-file {quoted(key)}; to run without it, add it to exclude"
         )
     keys = {name: side_files[name] for name in unasked.intersection(_side_files(of_packages))}
     return side_files | decoys_for(keys, "--side-file")

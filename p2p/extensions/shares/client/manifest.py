@@ -26,6 +26,7 @@ from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import known_contents
 from mapreduce.system.changes.stamps import is_recent
 from mapreduce.system.collector import no_collections
+from mapreduce.system.databases import refuse_without_log
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
 from mapreduce.system.key_files import holds_private_key, is_key_file
 from mapreduce.system.mount_table import mount_of
@@ -109,6 +110,9 @@ class Manifest:
         self._is_from_peer = is_from_peer
         self._parents = _parents_of(shared)
         self._exclusions = Exclusions(shared.project)
+        for name in (*shared.paths, *shared.readonly):
+            if not shared.covers(f"{name}-wal") or self._exclusions.covers(shared.location(f"{name}-wal")):
+                refuse_without_log(shared.location(name))
         self._gaps: set[str] = set()  # left out of folders that are shared, and not yet announced
         self._named: NamedPaths | None = None  # for one round
         self._plain_files: PlainFiles | None = None  # likewise

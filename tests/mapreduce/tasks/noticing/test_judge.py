@@ -146,7 +146,7 @@ def test_a_variable_module_or_program_weighs_the_same_for_all_code(kind, subject
     [
         (kinds.READ, "in/a", "@1", Finding.MISSED, "!!!"),
         (kinds.READ, "../b", "@1", Finding.MISSED, "!!!"),
-        (kinds.READ, "/data/a", "@1", Finding.MISSED, ".!!"),
+        (kinds.READ, "/data/a", "@1", Finding.MISSED, "!!!"),
         (kinds.READ, "/etc/os", "@1", Finding.MISSED, ".??"),
         (kinds.READ, "/home/ada/.cache/a", "@1", Finding.MISSED, "..."),
         (kinds.READ, ".git", "@1", Finding.MISSED, "..."),
@@ -163,18 +163,20 @@ def test_a_variable_module_or_program_weighs_the_same_for_all_code(kind, subject
         (kinds.MENTIONED, "in/a", "@1", Finding.MISSED, "???"),
         (kinds.READ, "in/a", "1:1@1@other", Finding.OTHER, "!!!"),
         (kinds.READ, "in/a", "1:1@1@content", Finding.OTHER, ".!!"),
-        (kinds.NAMED, "/data/new", "1:1@1", Finding.LEFT, ".!!"),
+        (kinds.NAMED, "/data/new", "1:1@1", Finding.LEFT, "!!!"),
         (kinds.WROTE, "out", "1:1@1", Finding.LEFT, "!!!"),
-        (kinds.WROTE, "/data/new", "1:1@1", Finding.LEFT, ".!!"),
+        (kinds.WROTE, "/data/new", "1:1@1", Finding.LEFT, "!!!"),
         (kinds.WROTE, "***/new", "1:1@1", Finding.LEFT, ".!!"),
         (kinds.WROTE, "/data/.state", "1:1@1", Finding.LEFT, "..."),
-        (kinds.WROTE, "/only-there/new", "1:1@1", Finding.LEFT, "..!"),
+        (kinds.WROTE, "/only-there/new", "1:1@1", Finding.LEFT, "!!!"),
         (kinds.WROTE, "/tmp/new", "1:1@1", Finding.LEFT, "..."),
-        (kinds.WROTE, "/tmp/run/new", "1:1@1", Finding.LEFT, ".!."),
-        (kinds.RETURNED, "/tmp/new", "1:1@1", Finding.RETURNED, ".!!"),
+        (kinds.WROTE, "/tmp/run/new", "1:1@1", Finding.LEFT, "!!."),
+        (kinds.RETURNED, "/tmp/new", "1:1@1", Finding.RETURNED, "!!!"),
     ],
 )
-def test_a_path_weighs_more_the_less_its_program_knows_of_peers(kind, subject, mark, finding, weights):
+def test_the_users_data_counts_wherever_it_lies_but_the_machines_own_files_do_not(
+    kind, subject, mark, finding, weights
+):
     signs = {REMARK: ".", DOUBT: "?", DIFFERENCE: "!"}
     found = [verdict(kind, subject, mark, rules) for rules in (JOB, STAND_IN, DETACHED)]
     assert {one.finding for one in found} == {finding}

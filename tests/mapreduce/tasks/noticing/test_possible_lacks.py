@@ -81,6 +81,12 @@ def test_a_file_that_a_task_has_used_is_doubted_unless_it_is_the_submitters(kind
     assert not doubted(Notice(kind, "/opt/a", "2:3@1", "another"))
 
 
+def test_a_miss_in_the_home_is_doubted_if_the_submitters_has_that_name(doubted, monkeypatch) -> None:
+    monkeypatch.setenv("HOME", str(Path.cwd()))
+    missed = [Notice(kinds.READ, path, "@1", "another") for path in ("~/data/stop.txt", "~/other.txt")]
+    assert doubted(*missed) == ["~/data/stop.txt"]
+
+
 def test_a_glob_that_has_found_some_names_is_doubted(doubted) -> None:
     globs = [Notice(kinds.GLOBBED, folder, "1f@a", "another") for folder in (".", "data", "elsewhere")]
     assert doubted(*globs) == [".", "data"]

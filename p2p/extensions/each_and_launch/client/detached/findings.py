@@ -24,7 +24,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -33,6 +32,7 @@ from typing import Any
 from mapreduce.system.next_command import Options, command_of
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.plain_text import plain, some_of
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.differences import both_spellings
@@ -265,4 +265,4 @@ def _listed(subjects: Iterable[str]) -> str:
 
 
 def _add(option: str, subjects: list[str]) -> str:
-    return "add " + " ".join(f"{option} {shlex.quote(subject)}" for subject in subjects[:NAMES_SHOWN])
+    return "add " + " ".join(f"{option} {quoted(subject)}" for subject in subjects[:NAMES_SHOWN])

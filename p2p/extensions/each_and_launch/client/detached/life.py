@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import json
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -31,6 +30,7 @@ from mapreduce.system.sharing.host_note import HostNote
 from mapreduce.system.sharing.outside import is_temporary_folder
 from mapreduce.system.sharing.paths import SharedPaths, is_below, shared_paths
 from mapreduce.system.sharing.worker_files import NOTES
+from mapreduce.system.shell_words import quoted
 from mapreduce.tasks.noticing.notices import UNREACHED, Notice
 from mapreduce.tasks.noticing.this_machine import host_name, value_mark
 from p2p.extensions.each_and_launch.client.changes import Start
@@ -373,7 +373,7 @@ def dropped_files(top: str, seen: SharedPaths, is_scratch: Callable[[str], bool]
         if is_scratch(name) and _OURS not in name and _is_plain_file(os.path.join(top, name))
     )
     if dropped:
-        shares = " ".join(f"--share {shlex.quote(path)}" for path in dropped[:NAMES_SHOWN])
+        shares = " ".join(f"--share {quoted(path)}" for path in dropped[:NAMES_SHOWN])
         yield plain(
             f"the script left {some_of(dropped, NAMES_SHOWN)} on {host_name()}: if that matters, add {shares}"
         )

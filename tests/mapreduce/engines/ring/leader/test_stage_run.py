@@ -79,6 +79,7 @@ class Table:
         self, worker: NodeId, *tasks: int, room: int = 4, idle: int = 1, seen: int = 0, now: float = 0.0
     ) -> Messages:
         """A worker claims tasks, or any."""
+        seen = min(seen, self.seat(worker).grants)  # so 99 means all
         claim = m.Claim(
             job=self.job, ballot=BALLOT, stage=0, session=1, seen=seen, room=room, idle=idle, tasks=tasks
         )

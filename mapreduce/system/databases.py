@@ -1,0 +1,26 @@
+"""An SQLite database is two files while a program has it open: its latest commits may be only in its log.
+
+Shell: looks at files.
+"""
+
+from __future__ import annotations
+
+import os
+
+from mapreduce.errors import InputError
+from mapreduce.system.shell_words import quoted
+
+
+def pending_log(path: str) -> str:
+    """Return the path of a database's log if that holds anything; else ""."""
+    log = f"{os.path.realpath(path)}-wal"  # SQLite follows links
+    return log if os.path.isfile(log) and os.path.getsize(log) else ""
+
+
+def refuse_without_log(path: str) -> None:
+    """Raise `InputError` if a file that is about to travel alone may lack its latest commits."""
+    if pending_log(path):
+        raise InputError(
+            f"the database {path} would travel without the commits in its log; close it first, "
+            f"or run: sqlite3 {quoted(path)} 'pragma wal_checkpoint(truncate)'"
+        )
