@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
-from posixpath import basename, dirname
+from pathlib import PurePosixPath
+from posixpath import dirname
 
 from tools.release.__main__ import TESTS
-from tools.release.compat.releases import PREVIOUS_COMMIT
 from tools.release.environments import ROOT
 
 
@@ -37,9 +37,12 @@ _PYTEST = ("bash", ".ci/on-quick-disk", *_PYTHON, "pytest", "-q", "-m", "slow", 
 _PRODUCT = ("membership", "mapreduce", "p2p", "pyproject.toml")
 _COMPILED = ("*.c", "*.h", "mapreduce/records/compiled", "pyproject.toml")
 _BACKENDS = ("mapreduce/extensions/backends", "tests/mapreduce/extensions/backends", "tools/checks/engines")
+_TEST_DATA = ("tests/scenarios", "tests/stored")
 _MANUAL = ("docs", "README.md")
+# The last release; or a later commit, if code has only been moved and renamed until then.
+_UNCHANGED_UNTIL = "d6710fc17"
 # It uses one core, and fails by itself before 20 minutes have passed.
-_MUTANTS = ("mutants", "--since", PREVIOUS_COMMIT, "--strict", "--count", "40")
+_MUTANTS = ("mutants", "--since", _UNCHANGED_UNTIL, "--strict", "--count", "40")
 # These depend on bytecode, annotations, the standard pools, the C API, frames, forks or audit events.
 _ON_NEWEST_PYTHON = (
     "tests/mapreduce/engines/kept",
@@ -91,21 +94,40 @@ PARTS = {
 
 def slow_tests() -> dict[str, Part]:
     """Return the part `tests` as one part for each folder with slow tests, so that a kill loses little."""
-    sources = {
-        path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py")
-    }
-    imports = " ".join(re.findall(r"from tests\b.*", "".join(sources.values())))
-    imported = {f"{name}.py" for name in re.findall(r"\btest_\w+", imports)}
-    tests = {file for file in sources if basename(file).startswith("test_")}
-    helpers = [file for file in sources if file not in tests or basename(file) in imported]
-    shared = (*_PRODUCT, "tools", ":!tools/*.md", "tests/stored", "tests/scenarios", *sorted(helpers))
+    paths = (path for top in ("tests", "tools") for path in (ROOT / top).rglob("*.py"))
+    sources = {path.relative_to(ROOT).as_posix(): path.read_text("utf-8") for path in paths}
     folders: dict[str, list[str]] = {}
-    for file in sorted(tests):
-        if re.search(r"mark\.slow|import seeds", sources[file]):
+    for file in sorted(sources):
+        if re.match(r"tests/(.+/)?test_", file) and re.search(r"mark\.slow|import seeds", sources[file]):
             folders.setdefault(dirname(file), []).append(file)
+    named = {file: _files_named_in(source, sources) for file, source in sources.items()}
     parts = {}
     for folder, files in sorted(folders.items(), key=lambda entry: -len(entry[1])):
+        above = (f"{parent}/conftest.py" for parent in PurePosixPath(files[0]).parents)
+        used = _reached([*files, *filter(sources.__contains__, above)], named)
+        # A tool also runs the programs in its folders, and a test reads the data beside it.
+        tools = {dirname(file) for file in used if file.startswith("tools/")} - {"tools"}
         reads_manual = any(re.search(r'"docs\b|README', sources[file]) for file in files)
-        covers = (*shared, f":(glob){folder}/*", *(_MANUAL if reads_manual else ()))
-        parts[f"{folder}/"] = Part((*_PYTEST, *files), covers)
+        covers = {*_PRODUCT, *_TEST_DATA, *used, *tools, f":(glob){folder}/*", *(_MANUAL * reads_manual)}
+        parts[f"{folder}/"] = Part((*_PYTEST, *files), sorted(covers))
     return parts
+
+
+def _reached(files: Sequence[str], named: Mapping[str, Sequence[str]]) -> set[str]:
+    """Return these files and all that they lead to. The check must start before any package is installed."""
+    reached: set[str] = set()
+    new = set(files)
+    while new:
+        reached |= new
+        new = {other for file in new for other in named[file]} - reached
+    return reached
+
+
+def _files_named_in(source: str, files: Container[str]) -> list[str]:
+    """Return the files of tests and tools that a source imports, or names as a module or path."""
+    names = re.findall(r"\b(?:tests|tools)(?:[./]\w+)+", source)
+    for package, members in re.findall(r"from ((?:tests|tools)[\w.]*) import (\([^)]*|.*)", source):
+        names += (f"{package}.{member}" for member in re.findall(r"\w+", members))
+    stems = {name.removesuffix(".py").replace(".", "/") for name in names}
+    endings = (".py", "/__init__.py", "/__main__.py")
+    return [stem + ending for stem in sorted(stems) for ending in endings if stem + ending in files]

@@ -68,10 +68,18 @@ def test_a_killed_check_keeps_its_verdicts_but_none_of_the_running_part(root):
     assert Check(root, parts).missing() == ["b"]
 
 
+@pytest.mark.slow
 def test_the_part_tests_has_each_folder_and_the_programs_that_they_need():
     parts = slow_tests() | PARTS
     assert chosen(parts, ["tests"]).keys() == {*slow_tests(), "system"}
     assert chosen(parts, ["tests/tools/release"]).keys() == {"tests/tools/release/", "system"}
+
+
+@pytest.mark.slow
+def test_a_folder_of_tests_covers_the_tools_and_helpers_that_it_reaches_and_no_others():
+    covers = set(slow_tests()["tests/tools/simulation/"].covers)
+    assert covers >= {"p2p", "tools/simulation/peers/long", "tests/seeds.py", "tests/conftest.py"}
+    assert covers.isdisjoint({"tools", "tools/deploy", "tests/p2p/conftest.py"})
 
 
 def test_each_path_that_a_part_covers_exists():

@@ -49,7 +49,7 @@ NOTICED_BY = {
     "results-not-handed-over": 7,
     "specs-not-fetched": 34,
     "inputs-not-kept": 9,
-    "inputs-not-announced": 9,
+    "inputs-not-announced": 6,
     "outputs-of-many-names": 2,
     "outputs-need-clients": 1,
     "clients-give-up": 0,
@@ -154,7 +154,9 @@ def test_a_planted_mistake_breaks_a_promise(plant: str) -> None:
     """A change of the product may shift the pinned seed. Then a search follows, which can take minutes."""
     mistake = PLANTS[plant]
     pinned = run_seed(NOTICED_BY[plant], story=mistake.story, patch=mistake.patch)
-    assert pinned.violation or first_noticing(mistake, range(500)) is not None
+    assert (
+        pinned.violation or first_noticing(mistake, range(500 if mistake.story == STORM else 100)) is not None
+    )
 
 
 @pytest.mark.slow

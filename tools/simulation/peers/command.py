@@ -12,7 +12,6 @@ from multiprocessing import get_context
 from statistics import fmean, median
 
 from tools.simulation.peers.kinds import Fault
-from tools.simulation.peers.long.stories import STORM, story_of
 from tools.simulation.peers.planted import PLANTS, Plant
 from tools.simulation.peers.seeds import Outcome, run_seed
 
@@ -78,13 +77,8 @@ def find_plants(seeds: Sequence[int]) -> int:
 
 
 def first_noticing(plant: Plant, seeds: Sequence[int]) -> Outcome | None:
-    """Return the outcome of the first seed that fails with a mistake and passes without it.
-
-    For a mistake of a long story only the seeds that have this story are run. For the others, which chance
-    has to find, every seed is run as a storm.
-    """
-    own = [seed for seed in seeds if plant.story in (STORM, story_of(seed))]
-    outcomes = (run_seed(seed, story=plant.story, patch=plant.patch) for seed in own)
+    """Return the outcome of the first seed of a mistake's story that fails with it, and passes without."""
+    outcomes = (run_seed(seed, story=plant.story, patch=plant.patch) for seed in seeds)
     failed = (one for one in outcomes if one.violation)
     return next((one for one in failed if not run_seed(one.seed, story=one.story).violation), None)
 
