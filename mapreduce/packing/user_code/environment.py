@@ -29,7 +29,7 @@ from typing import Any, NamedTuple
 from mapreduce.errors import JobDefinitionError, JobError, UsageError
 from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 from mapreduce.packing.user_code.held_sources import script_content
-from mapreduce.system.machine_variables import peers_own_variable
+from mapreduce.system.machine_variables import peers_own_paths, peers_own_variable
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.own_secrets import hiding, own_mask
 from mapreduce.system.warning_lines import warn
@@ -77,6 +77,10 @@ def variables_of(given: Any) -> dict[str, str]:
     """
     named = given if isinstance(given, Mapping) else _parsed(given)
     found = dict(_checked(name, value) for name, value in named.items())
+    for path in peers_own_paths(list(found)):  # a task may name it in its own home, or in this machine's
+        whole = os.path.expanduser(path)
+        in_home = re.sub(rf"^{re.escape(os.path.expanduser('~'))}/", "~/", whole)
+        found |= {peers_own_variable(spelling): "" for spelling in (whole, in_home)}
     try:
         size_bytes = sum(len(os.fsencode(name + value)) for name, value in found.items())
     except UnicodeError:

@@ -11,7 +11,7 @@ from hashlib import blake2b
 
 from mapreduce.system.changes.contents import read_range
 from mapreduce.system.changes.digest_cache import fast_digest
-from mapreduce.system.databases import pending_log
+from mapreduce.system.databases import MAGIC, pending_log
 from mapreduce.system.secret_names import ISSUED, MERE_KEY, SECRET_WORD
 
 SETTINGS_BYTES = 32 << 10  # a larger file is not searched for keys, which takes 0.1 s for each MiB
@@ -26,7 +26,6 @@ _MERE_KEY = re.compile(MERE_KEY.encode())
 _ISSUED = re.compile(ISSUED.encode())
 _LOCAL_PORT = re.compile(rb"(localhost|127\.0\.0\.1):\d+")  # a local server may get another at each start
 _CERTIFICATE = b"-----BEGIN CERTIFICATE-----"
-_SQLITE = b"SQLite format 3\0"
 
 
 def is_secret(name: str, value: str | None = None) -> bool:
@@ -53,7 +52,7 @@ def state_of_file(path: str) -> bytes:
         return PRESENT if os.path.exists(path) else b""
     try:
         start = read_range(path, 0, SETTINGS_BYTES + 1)
-        if start.startswith(_SQLITE):  # its latest transactions may be in a second file
+        if start.startswith(MAGIC):  # its latest transactions may be in a second file
             log = pending_log(path)
             return (fast_digest(path) + (fast_digest(log) if log else "")).encode()
         if len(start) > SETTINGS_BYTES:

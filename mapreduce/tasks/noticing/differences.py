@@ -283,7 +283,9 @@ def _of_files(verdicts: list[Verdict]) -> Difference:
     outside = [path for path in _paths(verdicts) if os.path.isabs(path) and not _machine.is_in_project(path)]
     if outside and not (rule.has_stand_in() or difference.options.temporary_folder):
         is_written = outside[0] in _written(verdicts)  # the next task writes another name
-        own = quoted(f"peers:{from_home(os.path.dirname(outside[0]) if is_written else outside[0])}")
+        folder = os.path.dirname(outside[0])
+        is_narrow = folder not in (os.sep, os.path.expanduser("~"))
+        own = quoted(f"peers:{from_home(folder if is_written and is_narrow else outside[0])}")
         difference = difference._replace(
             finding=f"{difference.finding} (if each peer has its own: --env {own})"
         )

@@ -31,6 +31,7 @@ from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice
 
 _REPOSITORIES = (".git", ".hg")  # tools seek these only to find the project's top
+_OF_MACHINES = ("/var/cache/", "/var/log/", "/var/folders/", "/private/var/folders/")
 _MASKED = "***"  # it stands for a sent variable's value that `masked_paths` could not restore
 
 
@@ -161,6 +162,8 @@ def _is_tolerated(verdict: Verdict, machine: Machine, rules: Rules) -> bool:
     if path.startswith(_MASKED):  # it may be absolute, and this machine's very file
         return True
     if isabs(path) and (machine.is_of_system(path) or machine.is_hidden_in_home(path)):
+        return True
+    if _is_of_machine(notice, machine):
         return True
     # A peer that was started by hand may have a copy of the project.
     return verdict.finding is Finding.OTHER and _part(notice, 2) == machine.content_mark(path) != ""
@@ -322,10 +325,16 @@ def _is_output(notice: Notice, machine: Machine, rules: Rules) -> bool:
     if _is_hidden(notice.subject) or machine.is_temporary_folder(folder):
         return False
     here = _inode(machine.file_mark(folder))
-    if rules.is_detached or not here:  # the code would have made the folder here
-        return not _is_below_temporary(folder, machine)
+    if rules.is_detached or not (here or _is_of_machine(notice, machine)):
+        return not _is_below_temporary(folder, machine)  # the code would have made the folder here
     # On a network file system the folder is the same, though the file may show late or be gone already.
-    return here != _part(notice, 1)
+    return here not in ("", _part(notice, 1))
+
+
+def _is_of_machine(notice: Notice, machine: Machine) -> bool:
+    """Whether a path outside the project is a library's download, or among a machine's logs and caches."""
+    is_own = _part(notice, 2) == kinds.BY_LIBRARY or notice.subject.startswith(_OF_MACHINES)
+    return is_own and isabs(notice.subject) and not machine.is_in_project(notice.subject)
 
 
 def _is_below_temporary(folder: str, machine: Machine) -> bool:
@@ -349,7 +358,7 @@ def _is_found(notice: Notice) -> bool:
 
 
 def _part(notice: Notice, index: int) -> str:
-    """The mark of a path has up to three parts: those of its file, of a folder, and of its content."""
+    """The mark of a path has up to three parts: those of its file, a folder, and its content or writer."""
     return [*notice.mark.split("@"), "", ""][index]
 
 

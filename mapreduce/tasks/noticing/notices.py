@@ -51,6 +51,7 @@ FROM_HOME: Final = (READ, PACKAGE_READ)  # their subjects may begin with "~/"
 DOTENV: Final = ".env"  # the subject of `NO_DOTENV`
 MISSING: Final = "missing"  # the mark of a module
 SOUGHT: Final = "sought"  # the mark of a missing program that the code has not tried to start
+BY_LIBRARY: Final = "library"  # ends the mark of a file that a library has written at a path of its own
 NO_FOLDER: Final = "@"  # the mark of a missing path whose folder is missing too
 
 QUOTAS: Final = {

@@ -221,7 +221,8 @@ def _writings(scope: WorkerScope, work_dir: str, host: str) -> Iterator[Notice]:
             continue
         # The working directory says nothing about an absolute path.
         folder_mark = directory_mark(os.path.dirname(location)) if os.path.isabs(path) else scope.mark
-        yield Notice(notices.WROTE, path, f"{found}@{folder_mark}", host)
+        writer = f"@{notices.BY_LIBRARY}" if path in scope.written_by_libraries else ""
+        yield Notice(notices.WROTE, path, f"{found}@{folder_mark}{writer}", host)
 
 
 def _locations_of(scope: WorkerScope, kind: str) -> list[tuple[str, str]]:

@@ -49,6 +49,7 @@ class WorkerScope:
             a mark.
         globs: It holds the `listing_mark` of each folder and selection.
         shared_globs: It does so for the folders that `.` or a pattern shares.
+        written_by_libraries: Those of the written paths that a library has chosen, as for its downloads.
         has_news: Something was noted since this was last set to False.
         serves_calls: The worker's notices go straight to the client, so there may be many.
         is_unedited: The program was written for one machine. The writes of a package then count as the user's
@@ -65,6 +66,7 @@ class WorkerScope:
         self.seen: dict[str, dict[str, str]] = {kind: {} for kind in notices.QUOTAS}
         self.globs: dict[tuple[str, str], str] = {}
         self.shared_globs: dict[tuple[str, str], str] = {}
+        self.written_by_libraries: set[str] = set()
         self.has_news = False
         self.serves_calls = False
         self.is_unedited = False
@@ -108,12 +110,12 @@ class WorkerScope:
                 self.keep(kind, from_home(location), location)
 
     def is_peers_own(self, location: str) -> bool:
-        """Whether the user has said that an absolute path is meant to be each peer's own."""
+        """Whether the user has said that an absolute path, or one that it leads to, is each peer's own."""
         if self._own_paths is None:  # the job's variables are set by now
             with hooks.unheard():
                 given = map(os.path.expanduser, peers_own_paths(os.environ))
                 self._own_paths = [os.path.normpath(os.path.join(self.path, path)) for path in given]
-        return any(is_below(location, path) for path in self._own_paths)
+        return any(is_below(location, path) or is_below(path, location) for path in self._own_paths)
 
     def may_differ(self, path: str, access: Access) -> bool:
         """See `Scope.may_differ`."""
@@ -198,6 +200,10 @@ class WorkerScope:
             return
         if use.access is Access.WRITE:
             self.keep_path(notices.WROTE, use.path)
+            if use.by_library and not use.is_given:
+                self.written_by_libraries = {*self.written_by_libraries, use.path} & self.seen[
+                    notices.WROTE
+                ].keys()
         elif use.selection != listings.ALL and self._keep_glob(use):
             return
         elif use.whose is Whose.USERS:

@@ -24,7 +24,6 @@ from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.records.inputs.local_files import has_magic
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.records.inputs.split_planning import InputSource
-from mapreduce.system.databases import refuse_without_log
 
 if TYPE_CHECKING:
     from p2p.client.sending.inputs import RingSources
@@ -49,6 +48,8 @@ def side_inputs_of(
     on_ring = {name: path for name, path in side_files.items() if is_ring(path) and not os.path.lexists(path)}
     local = side_file_paths({name: path for name, path in side_files.items() if name not in on_ring})
     for path in local.values():
+        from mapreduce.system.databases import refuse_without_log  # few jobs have side files
+
         refuse_without_log(path)
     found = [one for name, given in on_ring.items() for one in _of_ring(name, given, ring())]
     if len(found) + len(local) > MAX_SIDE_FILES:

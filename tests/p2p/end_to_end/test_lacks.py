@@ -126,8 +126,9 @@ def test_a_file_in_the_home_is_missed_unless_each_peer_is_said_to_have_its_own(
     ring = rr.Swarm(peer, keys=keys_directory)
     with rr.session(ring), pytest.raises(rr.ShareFailed, match=r"--env 'peers:~/opted-out\.txt'.* --share"):
         rr.items([0]).map(function).collect()
-    with rr.session(ring, env=["peers:~/opted-out.txt"]):
-        assert rr.items([0]).map(function).collect() == [False]
+    for spelling in ("~", home):
+        with rr.session(ring, env=[f"peers:{spelling}/opted-out.txt"]):
+            assert rr.items([0]).map(function).collect() == [False]
 
 
 @pytest.mark.pinned
@@ -141,17 +142,21 @@ def test_a_database_travels_with_its_last_commits_or_not_at_all(
     )
     price = eval(query, {"sqlite3": sqlite3, "rr": rr, "QUERY": "select price from prices"})
 
-    def prices() -> list[object]:
+    def before_and_after(update: str) -> None:
         with rr.session(rr.Swarm(peer, keys=keys_directory), **{option: ["shop.db"]}):
-            return rr.items([0]).map(price).collect()
+            seen.extend(rr.items([0]).map(price).collect())
+            database.execute(update)
+            seen.extend(rr.items([0]).map(price).collect())
 
+    seen: list[object] = []
     with closing(sqlite3.connect("shop.db", isolation_level=None)) as database:
         database.executescript("create table prices as select 1 as price; pragma journal_mode = wal")
         database.execute("update prices set price = 2")
-        with pytest.raises((rr.InputError, rr.ShareFailed), match="wal_checkpoint"):
-            prices()
-        database.execute("pragma wal_checkpoint(truncate)")
-        assert prices() == [(2,)]
+        for _ in range(2):
+            with pytest.raises((rr.InputError, rr.ShareFailed), match="wal_checkpoint"):
+                before_and_after("update prices set price = 3")
+            database.execute("pragma wal_checkpoint(truncate)")
+    assert seen == [(2,)]
 
 
 def test_a_task_that_raises_names_all_that_it_has_lacked(ringreduce: Run, peer: str) -> None:

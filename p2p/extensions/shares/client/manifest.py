@@ -26,7 +26,7 @@ from mapreduce.system.changes.contents import FileChanged
 from mapreduce.system.changes.digest_cache import known_contents
 from mapreduce.system.changes.stamps import is_recent
 from mapreduce.system.collector import no_collections
-from mapreduce.system.databases import refuse_without_log
+from mapreduce.system.databases import is_database, pending_log, refuse_without_log
 from mapreduce.system.exclusions import Exclusions, warn_of_excluded
 from mapreduce.system.key_files import holds_private_key, is_key_file
 from mapreduce.system.mount_table import mount_of
@@ -110,9 +110,12 @@ class Manifest:
         self._is_from_peer = is_from_peer
         self._parents = _parents_of(shared)
         self._exclusions = Exclusions(shared.project)
-        for name in (*shared.paths, *shared.readonly):
-            if not shared.covers(f"{name}-wal") or self._exclusions.covers(shared.location(f"{name}-wal")):
-                refuse_without_log(shared.location(name))
+        self._lone_databases = [  # their logs are not shared
+            shared.location(name)
+            for name in (*shared.paths, *shared.readonly)
+            if is_database(shared.location(name))
+            and (not shared.covers(f"{name}-wal") or self._exclusions.covers(shared.location(f"{name}-wal")))
+        ]
         self._gaps: set[str] = set()  # left out of folders that are shared, and not yet announced
         self._named: NamedPaths | None = None  # for one round
         self._plain_files: PlainFiles | None = None  # likewise
@@ -139,6 +142,7 @@ class Manifest:
     def is_quiet(self) -> bool:
         """Return whether a round would surely find nothing."""
         has_work = self._dirty or self._repeated or self._needs_rescan
+        has_work = has_work or any(map(pending_log, self._lone_databases))
         return not has_work and not self._mounts.has_changed() and self._watcher.is_quiet()
 
     def distrust_events(self) -> None:
@@ -159,7 +163,9 @@ class Manifest:
             self._origins.update(dict.fromkeys(lost, 0))
 
     def notice(self, *, is_busy: bool = False) -> bool:
-        """Return whether anything may have to be sent; raises `OSError`."""
+        """Return whether anything may have to be sent; raises `OSError` or `InputError`."""
+        for path in self._lone_databases:
+            refuse_without_log(path)
         self._named = None
         self._plain_files = None
         self._plain = {}
