@@ -63,6 +63,14 @@ def _tools_are_not_part_of_the_program():
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _this_process_has_started_by_the_real_clock():
+    """The product asks once. After a simulator's answer, no later test's file would count as just edited."""
+    from mapreduce.packing.user_code.state import module_sources
+
+    module_sources._started_at()
+
+
 @pytest.fixture(scope="session")
 def _hidden_test_modules(pytestconfig: pytest.Config):
     """Take the collected files out of `sys.modules`, except for those that other files import.
