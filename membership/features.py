@@ -24,7 +24,7 @@ if TYPE_CHECKING:  # an embedded run needs only `RELEASE`
 
 
 RELEASE: Final = "0.15.0"
-LEVEL: Final = 34
+LEVEL: Final = 35
 """Of this code."""
 
 RELEASE_META: Final = "release"

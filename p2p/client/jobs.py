@@ -22,7 +22,7 @@ from mapreduce.errors import Cause, JobError, ShareFailed, error_named
 from mapreduce.packing.specs.spec import RingOutput, TaskFolder
 from mapreduce.records.columns.layouts import without_layouts
 from mapreduce.reports.report.job_report import job_report
-from mapreduce.reports.traces.run_summary import FAILURES, UNPUBLISHED
+from mapreduce.reports.traces.run_summary import FAILURES
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import differences
@@ -183,6 +183,7 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         self._never_reused: set[int] = set()  # stages
         self.at_end: Callable[[q.JobView], None] | None = None
         self.is_repeat = False  # an earlier submission, perhaps from another shell, has begun the job
+        self.publishes = False  # it writes a ring output, perhaps for a submitter that has gone
         self.compares_machines = True  # False on a peer that publishes the result
         # Is called with the time, several times a second, while `events` follows the running job.
         self.on_tick: Callable[[float], None] | None = None
@@ -265,8 +266,9 @@ class JobHandle(AbstractContextManager["JobHandle"]):
         began_at_s = (
             view.born_at_s if self._began_at is None else time.time() - time.monotonic() + self._began_at
         )
+        is_heir = self.publishes and view.is_unjudged
         try:
-            differences.check(view.notices, began_at_s, is_guest=is_guest and not self._is_deputy(view))
+            differences.check(view.notices, began_at_s, is_guest=is_guest and not is_heir)
         except ShareFailed as refusal:
             if view.state is JobStatus.FAILED:  # its own error follows
                 warn(str(refusal))
@@ -276,15 +278,6 @@ class JobHandle(AbstractContextManager["JobHandle"]):
                     self._give_up()
                 raise
         self._accepted_notices = view.notices
-
-    def _is_deputy(self, view: q.JobView) -> bool:
-        """Whether peers have withheld the output, so that this client judges for the submitter."""
-        from mapreduce.tasks.noticing.possible_lacks import known_names, possible_lacks
-
-        if view.state is JobStatus.COMMITTED and possible_lacks(view.notices, known_names()):
-            with suppress(PeerError):
-                return self.trace().summary.shown_state == UNPUBLISHED
-        return False
 
     def _give_up(self) -> None:
         """Cancel the job. If it has finished, keep the peers from publishing its output."""

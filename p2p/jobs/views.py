@@ -119,6 +119,7 @@ def view_of(
         reused_jobs=tuple(sorted(reused_jobs(plan))) if plan is not None else (),
         task_folder=plan.task_folder if plan is not None else None,
         replicas=plan.replicas if plan is not None else 0,
+        is_unjudged=plan is not None and plan.output is not None and not plan.known_names,
         running=tuple(
             RunningView(task=attempt.task, attempt=attempt.attempt, peer=peer, live=attempt.live)
             for peer, attempt in running

@@ -33,7 +33,7 @@ class Deliver(Struct, frozen=True, kw_only=True, array_like=True):
         is_detached: The peer continues even if the client stops polling.
         promised: It is set if this is the output that the job's spec names.
         table_digest: If given, the peer replaces folders of a table only while it has this digest.
-        known_names: A detached delivery fails if the tasks have missed one of these.
+        known_names: Unless they are empty, the delivery fails for notices that they cannot clear.
     """
 
     number: UInt

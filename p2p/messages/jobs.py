@@ -102,6 +102,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
         stage_share: If the running stage reads files, it gives its index and the share of their bytes that is
             done.
         replicas: It is copied from the job's plan. 0 means that the peer does not say.
+        is_unjudged: It has a ring output, and its leader has left the notices to the submitter.
     """
 
     job: Hex
@@ -140,6 +141,7 @@ class JobView(Struct, frozen=True, kw_only=True, array_like=True):
     divided: Many[tuple[UInt, Finite]] = ()
     stage_share: tuple[UInt, Finite] | None = None
     replicas: UInt = 0
+    is_unjudged: bool = False
 
     @property
     def shown_state(self) -> str:

@@ -16,7 +16,7 @@ from mapreduce.plan import CACHE_TABLES
 from p2p.messages.stored import Stored
 
 MAX_SPEC_BYTES = 128 << 20
-SPEC_FORMAT = 16
+SPEC_FORMAT = 17
 """Grows with `membership.features.LEVEL`, so that no release misreads a later one's spec."""
 
 _SPECS = Stored(JobSpec, "a job's spec", SPEC_FORMAT, MAX_SPEC_BYTES)
@@ -87,4 +87,5 @@ def _without_locations(spec: JobSpec) -> JobSpec:
         cache_versions=(),
         lists_failure=False,
         runs_once=False,
+        known_names=b"",
     )

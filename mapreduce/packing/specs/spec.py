@@ -301,7 +301,8 @@ class RingOutput(Struct, frozen=True, kw_only=True, array_like=True):
         name: It lacks the prefix "ring:".
         overwrite: The result may replace an earlier output.
         follows: The name had this version at submission, where 0 means none.
-        known_names: Peers do not publish the result if its tasks have missed one of these.
+        known_names: If the client has gone, peers do not publish a result that these cannot clear. They are
+            empty if the plan has some.
     """
 
     name: Text
@@ -376,6 +377,8 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
         input_contents: If the user chose the job's id, this digest covers the contents of all inputs; see
             `p2p.client.sending.input_contents`.
         lacks_output: The job has a format but no output, so its parts may be meant for a stream.
+        known_names: The job publishes without a client, so it fails for what these cannot clear; see
+            `mapreduce.tasks.noticing.possible_lacks`. They are empty for any other job.
     """
 
     name: Text
@@ -414,6 +417,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
     input_contents: Hex = ""
     is_inner: bool | None = None
     lacks_output: bool = False
+    known_names: KnownNames = b""
 
     def __post_init__(self) -> None:
         _check(1 <= len(self.steps) <= MAX_STEPS, f"{len(self.steps)} steps")

@@ -27,7 +27,6 @@ SCRIPT_FAILED = "SCRIPT_FAILED"
 COMMANDS_FAILED = "COMMANDS_FAILED"
 REPLACED = "REPLACED"  # its client has run it again in another way
 FAILURES = ("FAILED", SCRIPT_FAILED, COMMANDS_FAILED)
-UNPUBLISHED = "UNPUBLISHED"
 _QUORUM_LOST = "QUORUM_LOST"
 _SHOWN_CONDITIONS = ("QUEUED", _QUORUM_LOST)
 
@@ -39,11 +38,9 @@ EQUAL_PREFIX = "ringreduce: equal rows served by "
 SAFE_PREFIX = "ringreduce: results safe in "
 COMMANDS_DONE = "ringreduce: commands done"
 FAILED_COMMANDS = "ringreduce: commands failed"
-# The arguments of `ringreduce result` follow. It is 1 while the peers leave that output to a client.
-UNPUBLISHED_PREFIX = "ringreduce: awaits result "
 _WITHOUT_RESULT = (FAILED_COMMANDS, FAILED_CALLS_COUNTER, FALLEN_PREFIX)
 _OF_CACHES = (REUSED_PREFIX, COMPUTED_PREFIX, EQUAL_PREFIX, SAFE_PREFIX)
-_TALLIED = (*_WITHOUT_RESULT, COMMANDS_DONE, *_OF_CACHES, UNPUBLISHED_PREFIX)
+_TALLIED = (*_WITHOUT_RESULT, COMMANDS_DONE, *_OF_CACHES)
 
 
 class RunSummary(NamedTuple):
@@ -78,13 +75,8 @@ def run_summary(job: JobSummary) -> RunSummary:
         error = job.script_error or error
     if state == _QUORUM_LOST:
         error = job.waiting_for
-    awaited = [name for name, count in job.tallies.items() if count and name.startswith(UNPUBLISHED_PREFIX)]
-    if awaited and state == "COMMITTED":
-        state = UNPUBLISHED
-        command = f"ringreduce result {awaited[0].removeprefix(UNPUBLISHED_PREFIX)}"
-        error = f"its tasks may have met other files or variables; run '{command}' where you submitted it"
     gaps = (count for name, count in job.tallies.items() if name.startswith((*_WITHOUT_RESULT, _SKIPPED)))
-    needs_attention = state in (*FAILURES, _QUORUM_LOST, UNPUBLISHED)
+    needs_attention = state in (*FAILURES, _QUORUM_LOST)
     return RunSummary(state, error, count_lines(job.tallies), any(gaps), needs_attention)
 
 

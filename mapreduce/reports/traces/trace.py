@@ -296,7 +296,7 @@ class JobSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def shown_state(self) -> str:
-        """Its `state`, or one that says more, such as "SCRIPT_FAILED", "UNPUBLISHED" or "QUEUED"."""
+        """Its `state`, or one that says more, such as "SCRIPT_FAILED" or "QUEUED"."""
         return run_summary(self).state
 
 

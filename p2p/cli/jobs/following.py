@@ -155,6 +155,7 @@ def follow_job(
     from p2p.errors import NoPeerReached, PeerError
 
     name = f"job {handle.id[:ID_CHARS]}"
+    handle.publishes = is_ring(options.output)
     display = JobDisplay(handle, reporter, quiet=options.quiet)
     try:
         display.follow(options.timeout_s)

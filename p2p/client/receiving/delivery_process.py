@@ -16,11 +16,11 @@ from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, stage
 from mapreduce.records.outputs.styles import style_of
 from mapreduce.system.warning_lines import outlets
 from mapreduce.system.work_directory import WorkDirectory
+from mapreduce.tasks.noticing.possible_lacks import objection
 from p2p.client.job_client import JobClient
 from p2p.client.jobs import JobHandle
 from p2p.client.receiving.direct_outputs import staged_name, storage_of, write_result
 from p2p.client.receiving.ring_storage import RingStorage
-from p2p.client.receiving.withheld_outputs import refuse_lacks
 from p2p.client.results import SwarmResult
 from p2p.client.storing.many_files import SMALL_BYTES
 from p2p.client.storing.part_origins import Nearby
@@ -66,8 +66,8 @@ def deliver(packed: bytes, limit: threading.Timer) -> DeliveryIs:
                 parts = _stage(handle, request, limit)
             else:
                 result = handle.result()
-                if request.is_detached:  # otherwise its client has judged the notices
-                    refuse_lacks(handle, request)
+                if request.known_names and (why := objection(result._view.notices, request.known_names)):
+                    raise UsageError(f"its client has gone before it could judge this: {why}")
                 style = style_of(request.style) if request.style else None
                 write_result(
                     result,

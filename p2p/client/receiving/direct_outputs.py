@@ -125,7 +125,7 @@ def promised_output(client: JobClient, output: str, *, overwrite: bool) -> RingO
     known = _stored(client, output)
     _check_folders(client, output)  # the publisher knows any later change by the version
     follows = known.version if known else 0
-    return RingOutput(name=_name_of(output), overwrite=overwrite, follows=follows, known_names=known_names())
+    return RingOutput(name=_name_of(output), overwrite=overwrite, follows=follows)
 
 
 def detach_output(handle: JobHandle, output: str, *, overwrite: bool) -> str:
@@ -134,7 +134,8 @@ def detach_output(handle: JobHandle, output: str, *, overwrite: bool) -> str:
     It follows the rules for publishing peers, so a peer that was cut off does not write over a later output.
     """
     request = Deliver(number=0, delivery="", job=handle.id, output=output, overwrite=overwrite)
-    request = replace(request, is_detached=True, promised=handle.promised, known_names=known_names())
+    known = known_names(is_thorough=True) if handle.is_repeat else b""  # else its leader judges
+    request = replace(request, is_detached=True, promised=handle.promised, known_names=known)
     return _publish_on_peer(handle.client, request)
 
 
@@ -170,10 +171,6 @@ def write_result(
     if promised is None and not target.style.table_mode:
         _check_folders(client, output)
     _write_to_ring(result, target, promised, table_digest, is_peer=is_peer)
-    if result._view.notices and not is_peer:
-        from p2p.client.receiving.withheld_outputs import mark_withheld
-
-        mark_withheld(result._handle, output, is_withheld=False)
     if target.style.table_mode == UPDATING and not is_peer:
         from p2p.client.files import FileClient
         from p2p.client.receiving.ring_tables import remove_stamps, stamp_of

@@ -90,7 +90,6 @@ class GivenInputs:
     _draft: Draft
 
     def __post_init__(self) -> None:
-        client = self._client
         options = self._options
         self._new_directory = partial(new_directory, self._draft.stack, options)  # an upload reads them
         self._side_blobs: Sequence[Blob] = ()
@@ -109,10 +108,20 @@ class GivenInputs:
         self.packed = b""
         self.plan: JobPlan | None = None
         self.output: RingOutput | None = None
-        if is_ring(options["output"]) and not output_style(options).table_mode:
-            from p2p.client.receiving.direct_outputs import promised_output
+        self._known_names = b""
+        if is_ring(options["output"]):
+            self._promise_output(str(options["output"]))
 
-            self.output = promised_output(client, str(options["output"]), overwrite=options["overwrite"])
+    def _promise_output(self, name: str) -> None:
+        from mapreduce.tasks.noticing.possible_lacks import known_names
+        from p2p.client.receiving.direct_outputs import promised_output
+
+        if not output_style(self._options).table_mode:
+            self.output = promised_output(self._client, name, overwrite=self._options["overwrite"])
+        if not self._draft.is_followed and (self.output is not None or not self._draft.writes_output):
+            self._known_names = known_names(is_thorough=True)
+        elif self.output is not None:
+            self.output = replace(self.output, known_names=known_names())
 
     def expand(
         self, job: PlannedJob, inputs: Sequence[str], stdin_path: str | None, *, checks_columns: bool
@@ -243,6 +252,7 @@ class GivenInputs:
                     has_rival=self._draft.has_rival,
                     unfit=unfit,
                     input_contents=self._contents,
+                    known_names=self._known_names,
                 )
                 ticket = current_share()
                 if ticket is not None:

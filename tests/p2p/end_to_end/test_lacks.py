@@ -17,12 +17,14 @@ from msgspec.structs import replace
 
 from p2p.client.local_peers import LocalPeers
 from p2p.client.receiving.delivery_process import deliver
+from p2p.client.resubmitting.draft import Draft
 from p2p.messages.deliveries import Deliver
 from p2p.transport.keys import Token
 from tests.p2p.conftest import Run
 
 pytestmark = pytest.mark.slow
 
+PASSWORD = "an-example-password"
 JOB = """
 import os
 
@@ -35,7 +37,7 @@ def mapper(line):
 def peer(keys_directory: Path) -> Iterator[str]:
     options = ["--keys", str(keys_directory), "--slots", "1", "--working-folder", "empty"]
     with LocalPeers(options=options, quiet=True) as peers:
-        with mock.patch.dict(os.environ, FLAVOUR="small"):
+        with mock.patch.dict(os.environ, FLAVOUR="small", DB_PASSWORD=PASSWORD):
             peers.start(1)
         yield peers.peers[0].address
 
@@ -58,51 +60,67 @@ def test_a_submitted_job_writes_no_output_until_it_has_what_it_needs(ringreduce:
     assert Path("out/part-00000").read_text() == "large\ttrue\n"
 
 
-def test_a_peer_publishes_nothing_if_tasks_have_lacked_what_the_submitter_has(
-    peer: str, keys_directory: Path
+@pytest.mark.pinned
+@pytest.mark.parametrize(
+    ("needs", "cures"),
+    [
+        ("os.getenv('MODEL')", ["MODEL", "peers:MODEL"]),
+        ("os.environ['MODEL']", ["MODEL"]),
+        ("os.environ['DB_PASSWORD']", ["DB_PASSWORD", "peers:DB_PASSWORD"]),
+        ("os.path.exists('stop.txt')", ["peers:./stop.txt"]),
+    ],
+)
+def test_a_job_that_publishes_without_a_client_fails_before_its_commit_and_names_the_option(
+    needs: str, cures: list[str], peer: str, keys_directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setenv("DB_PASSWORD", PASSWORD)
     ring = rr.Swarm(peer, keys=keys_directory)
-    job = rr.Job(mapper=eval("lambda _: [(os.getenv('MODEL'), 1)]", {"os": os}))
+    job = rr.Job(mapper=eval(f"lambda _: [({needs}, 1)]", {"os": os}))
+
+    def ended(*env: str):
+        with ring.submit(job, "in.txt", output="ring:nightly", overwrite=True, env=env) as handle:
+            handle.compares_machines = False
+            return handle.wait()
+
+    failed = ended()
+    assert failed.state == "FAILED"
+    for cure in cures:
+        assert f"--env {cure}" in failed.failure.message
+        assert ended(cure).state == "COMMITTED"
+
+
+def test_peers_publish_a_detached_job_that_has_missed_only_what_its_submitter_lacks_too(
+    ringreduce: Run, peer: str
+) -> None:
+    Path("data").mkdir()
+    Path("job.py").write_text("import os\ndef mapper(line):\n    yield line, os.path.exists('data/none')")
+    job = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:held", "--peer", peer).stdout[:12]
+    assert ringreduce("status", job, "--watch", "--peer", peer).returncode == 0
+    assert any("held/_SUCCESS" in ringreduce("ls", "--peer", peer).stdout for _ in range(60))
+    Path("data/none").touch()
+    job = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:new", "--peer", peer).stdout[:12]
+    done = ringreduce("status", job, "--watch", "--peer", peer)
+    assert (done.returncode, "--share data/none" in done.stdout) == (1, True)
+
+
+def test_nobody_publishes_what_a_peers_own_value_has_changed_after_the_client_has_gone(
+    ringreduce: Run, peer: str, keys_directory: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("FLAVOUR", "large")
+    monkeypatch.setattr(Draft, "is_followed", property(lambda _: True, lambda *_: None))
+    ring = rr.Swarm(peer, keys=keys_directory)
+    job = rr.Job(mapper=eval("lambda _: [(os.getenv('FLAVOUR'), 1)]", {"os": os}))
     with ring.submit(job, "in.txt", output="ring:lacking") as handle:
         # This is the request that peers make by themselves when no client follows the job.
         request = Deliver(number=0, delivery="", job=handle.id, output="ring:lacking", is_detached=True)
-        assert handle.promised
         request = replace(request, promised=handle.promised, known_names=handle.promised.known_names)
         token = Token(handle.client.keys, (peer,))
         state = deliver(msgpack.encode((token.to_text(), request)), Timer(1.0, int))
-        assert ("did not use your MODEL" in state.error, state.is_final) == (True, True)
-        with pytest.raises(rr.ShareFailed, match="MODEL"):
-            handle.wait()
-    assert not ring.ls("lacking/")
-
-
-def test_an_output_that_peers_withhold_is_shown_until_a_client_writes_it(ringreduce: Run, peer: str) -> None:
-    Path("data").mkdir()
-    Path("job.py").write_text("import os\ndef mapper(line):\n    yield line, os.path.exists('data/none')")
-    done = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:held", "--peer", peer)
-    job = done.stdout[:12]
-
-    def listed() -> str:
-        return next(line for line in ringreduce("jobs", "--peer", peer).stdout.splitlines() if job in line)
-
-    line = next(line for line in (listed() for _ in range(60)) if "UNPUBLISHED" in line)
-    assert f"ringreduce result {job} -o ring:held" in line
-    assert "state    UNPUBLISHED" in ringreduce("status", job, "--peer", peer).stdout
-    assert ringreduce("result", job, "-o", "ring:held", "--peer", peer).returncode == 0
-    assert "held/_SUCCESS" in ringreduce("ls", "--peer", peer).stdout
-    assert "COMMITTED" in listed()
-
-
-def test_the_advised_command_does_not_publish_what_a_peers_own_value_has_changed(
-    ringreduce: Run, peer: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    Path("job.py").write_text("import os\ndef mapper(line):\n    yield line, os.environ['FLAVOUR']")
-    monkeypatch.setenv("FLAVOUR", "large")
-    job = ringreduce("submit", "job.py", "in.txt", "--detach", "-o", "ring:other", "--peer", peer).stdout[:12]
-    assert any("UNPUBLISHED" in ringreduce("status", job, "--peer", peer).stdout for _ in range(60))
-    done = ringreduce("result", job, "-o", "ring:other", "--peer", peer)
+        assert ("tasks read FLAVOUR" in state.error, state.is_final) == (True, True)
+        handle._warn_unwritten.detach()
+    done = ringreduce("result", handle.id, "-o", "ring:lacking", "--peer", peer)
     assert (done.returncode, "FLAVOUR, which has another value" in done.stderr) == (1, True)
-    assert "other/" not in ringreduce("ls", "--peer", peer).stdout
+    assert not ring.ls("lacking/")
 
 
 def test_a_dataset_gives_no_rows_and_a_pool_loses_no_file_silently(peer: str, keys_directory: Path) -> None:

@@ -199,6 +199,7 @@ class Leader:
             broadcasts=self._broadcasts,
             out=self._out,
             fail=self._fail,
+            known_names=plan.known_names,
         )
         self.set_clock(wall_offset_s, is_sure=is_clock_sure)
 

@@ -5,9 +5,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import assert_never
+
+from msgspec.structs import replace
 
 from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.engines.protocol.messages import (
@@ -39,7 +41,7 @@ from mapreduce.engines.ring.leader.stage_run import StageRun
 from mapreduce.engines.ring.leader.stalls import StallWatch
 from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
-from mapreduce.errors import Cause
+from mapreduce.errors import Cause, ShareFailed
 from mapreduce.plan import task_name
 from membership.bounds import NodeId
 from membership.view import View
@@ -65,6 +67,8 @@ class WorkerMessages:
     broadcasts: Broadcasts
     out: Outbox
     fail: Callable[[Failure, float], None]
+    known_names: bytes
+    _cleared: tuple[str, ...] = ()  # a process repeats its notices in each report
     _has_said_unsaved: bool = False
 
     def is_current(
@@ -123,7 +127,9 @@ class WorkerMessages:
                         self.room.earlier_job_runs(now)
             case Finished():
                 self.stage.permits.ended(item.attempt for item in message.items)
-                if message.stage == run.stage.index:
+                if why := self._objection(line for item in message.items for line in item.result.notices):
+                    self.fail(Failure(kind=ShareFailed.__name__, message=why, node=peer.node), now)
+                elif message.stage == run.stage.index:
                     self.out.send_all(run.finished(peer.node, message, now))
                     for node, reason in run.unfit_peers():
                         self.out.event("warning", node, f"{UNFIT}: {reason}", now, subject="unfit")
@@ -158,6 +164,18 @@ class WorkerMessages:
             case _:
                 assert_never(message)
 
+    def _objection(self, lines: Iterable[str]) -> str:
+        """Return why a job that publishes without a client must not take a result with these notices."""
+        notices = tuple(dict.fromkeys(lines)) if self.known_names else ()
+        if not notices or notices == self._cleared:
+            return ""
+        from mapreduce.tasks.noticing.possible_lacks import objection
+
+        why = objection(notices, self.known_names)
+        if not why:
+            self._cleared = notices
+        return why
+
     def _say_unsaved(self, node: NodeId, why: str, record: JobRecord, now: float) -> None:
         if not why or self._has_said_unsaved:
             return
@@ -186,7 +204,8 @@ class WorkerMessages:
             if not only_waits and message.failure.cause is not Cause.HAS_STATE:  # state ends the whole job
                 self.out.event("failed", peer.node, f"{name}: {message.failure.message}", now)
             if (failure := run.failed(peer, message, now)) is not None:
-                self.fail(failure, now)
+                texts = failure.message, self._objection(failure.notices)
+                self.fail(replace(failure, message="; ".join(filter(None, texts))), now)
             elif (message.call or message.restart) and may_grant:
                 self.out.send_all(run.grants.grant_to_all(now))
         self.out.send(peer.node, run.settled(peer.node, [message.attempt])[1])

@@ -60,7 +60,7 @@ const TONES = new Map(
     good: ["alive", "committed", "divided", "healthy", "live"],
     busy: ["running", "copying", "finished"],
     warn: ["suspect", "stalled", "draining", "full", "too few copies", "again", "warning"],
-    bad: ["dead", "failed", "failing", "lost", "quorum lost", "script failed", "commands failed", "unpublished", "unavailable", "offline"],
+    bad: ["dead", "failed", "failing", "lost", "quorum lost", "script failed", "commands failed", "unavailable", "offline"],
     lead: ["leader"],
   }).flatMap(([tone, words]) => words.map((word) => [word, tone])),
 );

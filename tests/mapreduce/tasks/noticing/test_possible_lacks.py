@@ -11,8 +11,8 @@ from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing import possible_lacks as module
 from mapreduce.tasks.noticing.listings import ALL, listing_mark
 from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.possible_lacks import known_names, possible_lacks
-from mapreduce.tasks.noticing.this_machine import directory_mark, host_name, value_mark
+from mapreduce.tasks.noticing.possible_lacks import known_names, objection, possible_lacks
+from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, host_name, value_mark
 
 
 def test_only_a_miss_of_what_the_submitter_may_have_is_a_possible_lack(
@@ -30,16 +30,20 @@ def test_only_a_miss_of_what_the_submitter_may_have_is_a_possible_lack(
     others = [Notice(kinds.VARIABLE, "SET_NOWHERE"), Notice(kinds.PROGRAM, "pigz", kinds.SOUGHT)]
     others += [Notice(kinds.READ, path, "@1") for path in ("options.ini", "/opt/a", "scratch/a", ".git")]
     lines = [notice.line() for notice in (*lacks, *others)]
-    assert possible_lacks(lines, known_names()) == [notice.subject for notice in lacks]
+    assert possible_lacks(lines, known_names()) == lacks
     monkeypatch.setattr(module, "MAX_ENTRIES", 2)
-    assert {*paths, "options.ini"} <= set(possible_lacks(lines, known_names()))
+    assert {*paths, "options.ini"} <= {notice.subject for notice in possible_lacks(lines, known_names())}
 
 
 @pytest.fixture
 def doubted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.chdir(tmp_path)
     Path("data").mkdir()
-    return lambda *notices: possible_lacks([notice.line() for notice in notices], known_names())
+
+    def subjects(*notices, **how):
+        return [one.subject for one in possible_lacks(map(Notice.line, notices), known_names(**how))]
+
+    return subjects
 
 
 @pytest.mark.parametrize("kind", [kinds.VARIABLE, kinds.DEFAULT])
@@ -123,3 +127,35 @@ def test_a_new_file_at_the_projects_top_and_a_workers_own_finding_are_doubted(do
 def test_nothing_in_an_excluded_folder_is_doubted(doubted, monkeypatch) -> None:
     monkeypatch.setenv("RINGREDUCE_EXCLUDE", "da*")
     assert not doubted(Notice(kinds.WROTE, f"{Path.cwd()}/data/a", "2:3@1", "another"))
+
+
+def test_a_thorough_list_tells_which_files_the_submitter_has_below_its_folders(doubted) -> None:
+    Path("data/lists").mkdir()
+    Path("data/lists/stop.txt").touch()
+    Path("link").symlink_to("data")
+    had = ["data/lists/stop.txt", f"{Path.cwd()}/data/lists", "link/unlisted"]
+    missed = [Notice(kinds.READ, path, "@1", "another") for path in (*had, "data/none", "data/lists/none")]
+    assert doubted(*missed, is_thorough=True) == had
+
+
+def test_a_file_on_a_disk_that_both_see_is_not_doubted(doubted) -> None:
+    Path("data/a").touch()
+    assert not doubted(Notice(kinds.READ, "data/a", f"{file_mark('data/a')}@1", "another"), is_thorough=True)
+
+
+def test_elsewhere_only_a_miss_counts_and_below_unlisted_folders_only_that_of_a_folder() -> None:
+    known = b"".join(map(module._digest, ("listed /", "/data", "listed /data", "/data/lists")))
+    lacks = [Notice(kinds.READ, "/data/lists", "@1"), Notice(kinds.READ, "/data/lists/a", kinds.NO_FOLDER)]
+    others = [Notice(kinds.READ, "/data/lists", "2:3@1"), Notice(kinds.READ, "/data/lists/a", "@1")]
+    others += [Notice(kinds.READ, path, kinds.NO_FOLDER) for path in ("/data/other/a", "/usr/bin/a")]
+    assert possible_lacks(map(Notice.line, lacks + others), known) == lacks
+
+
+def test_an_objection_names_the_options_as_text(doubted, monkeypatch) -> None:
+    monkeypatch.setenv("MODEL", "large")
+    Path("a b").touch()
+    lines = [Notice(kinds.VARIABLE, "MODEL").line(), Notice(kinds.READ, "a b", "@1").line()]
+    why = objection(lines, known_names())
+    assert all(one in why for one in ("--env 'peers:./a b'", "--share 'a b'", "--env peers:MODEL"))
+    assert why.endswith("add --env MODEL")
+    assert not objection([], known_names())
