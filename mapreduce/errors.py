@@ -141,6 +141,11 @@ class KeptLost(EnvironmentFailed):
     """Every copy of a kept part was lost while a job read it.  The next run computes it again."""
 
 
+# The marks of the warnings by which a worker passes on a difference; see `mapreduce.system.difference_rule`.
+REPORTED = "difference"
+PREVENTED = "prevented"
+
+
 class ShareFailed(JobError):
     """Tasks lack a file, variable or program of this machine, or a shared file cannot travel or be stored."""
 

@@ -110,7 +110,7 @@ IMPURE = frozenset(
 IMPURE_CALLS = frozenset({"hash", "open", "print", "input", "id", "__import__", "eval", "exec", "breakpoint"})
 # What is pure of modules that mostly are not: it only works on text and memory.
 PURE_PARTS = frozenset(
-    ["io.BytesIO", "io.StringIO"]
+    ["io.BytesIO", "io.StringIO", "pathlib.PurePosixPath"]
     + [f"os.path.{name}" for name in ("basename", "dirname", "join", "split", "splitext")]
 )
 IMPURE_METHODS = frozenset(
@@ -233,7 +233,7 @@ def impurities(source: str) -> Iterator[str]:
     """Yield what a source does that pure code must not do."""
     for found in imports_of(source):
         if found.module.partition(".")[0] in IMPURE and not found.for_types:
-            if found.module in ("io", "os") and PURE_PARTS.issuperset(
+            if found.module in ("io", "os", "pathlib") and PURE_PARTS.issuperset(
                 name for name in dotted(nodes_of(source)) if name.startswith(f"{found.module}.")
             ):
                 continue
@@ -249,8 +249,8 @@ def impurities(source: str) -> Iterator[str]:
                 yield f"line {node.lineno}: calls {name}()"
             case ast.Attribute(value=ast.Name(id=owner), attr=name) if (owner, name) in IMPURE_METHODS:
                 yield f"line {node.lineno}: reads the clock with {owner}.{name}"
-            case ast.ImportFrom(module="io" | "os" as module, names=names) if not PURE_PARTS.issuperset(
-                f"{module}.{alias.name}" for alias in names
+            case ast.ImportFrom(module="io" | "os" | "pathlib" as module, names=names) if (
+                not PURE_PARTS.issuperset(f"{module}.{alias.name}" for alias in names)
             ):
                 yield f"line {node.lineno}: imports from {module}"
             # The type is welcome, since randomness is injected; the module's functions share one state.

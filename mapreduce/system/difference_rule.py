@@ -45,7 +45,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import NamedTuple
 
-from mapreduce.errors import ShareFailed
+from mapreduce.errors import PREVENTED, REPORTED, ShareFailed
 from mapreduce.system.machine import current_directory
 from mapreduce.system.next_command import Options, command_with, ending_with, without_ring
 from mapreduce.system.peer_names import named
@@ -53,9 +53,6 @@ from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.warning_lines import warn
 
 MAX_FINDINGS_SHOWN = 3
-# The marks of the warnings that stand for a worker's `report` and `report_prevented`.
-REPORTED = "difference"
-PREVENTED = "prevented"
 
 
 class Difference(NamedTuple):

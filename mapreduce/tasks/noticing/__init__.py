@@ -17,7 +17,8 @@ in a worker        `missed_keys`       fails a task that seeks a key file of its
 both sides         `decoys`            does so for a command, with `command_start`
 in a worker        `surroundings`      starts the observer, and puts the notices into reports
 both sides         `notices`           is what travels
-both sides         `possible_lacks`    judges for an absent submitter, whose job peers are to publish
+user's machine     `known_names`       sums up that machine for peers
+on a peer          `possible_lacks`    judges for an absent submitter, whose job peers are to publish
 user's machine     `judge`             gives a verdict on each notice; it is pure
 user's machine     `this_machine`      answers the judge's questions
 user's machine     `differences`       words the verdicts for `mapreduce.system.difference_rule`

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
+from mapreduce.errors import PREVENTED, REPORTED
 from mapreduce.system import difference_rule as rule
 from mapreduce.system.difference_rule import Difference
 from mapreduce.system.exclusions import how_to_exclude
@@ -77,7 +78,7 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0, *, is_guest: bool = Fals
     files = [verdict for verdict in verdicts if verdict.finding in _OF_SHARE]
     others = [verdict for verdict in verdicts if verdict.finding not in _OF_SHARE]
     own = [*_reported(notices), *(_difference_of(one) for one in others if one.weight > Weight.REMARK)]
-    for text in _warnings(notices, rule.PREVENTED):
+    for text in _warnings(notices, PREVENTED):
         rule.report_prevented(Difference(text))
     if kinds.EARLY in present and rule.has_stand_in():
         _report_early(files, own)
@@ -239,7 +240,7 @@ def _warnings(notices: list[Notice], mark: str) -> list[str]:
 
 def _reported(notices: list[Notice]) -> list[Difference]:
     """Return the differences that workers have found by themselves."""
-    return list(map(Difference, _warnings(notices, rule.REPORTED)))
+    return list(map(Difference, _warnings(notices, REPORTED)))
 
 
 def _of_variable(notice: Notice) -> Difference:

@@ -43,6 +43,7 @@ from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import Cause, ShareFailed
 from mapreduce.plan import task_name
+from mapreduce.tasks.noticing.possible_lacks import objection
 from membership.bounds import NodeId
 from membership.view import View
 
@@ -169,8 +170,6 @@ class WorkerMessages:
         notices = tuple(dict.fromkeys(lines)) if self.known_names else ()
         if not notices or notices == self._cleared:
             return ""
-        from mapreduce.tasks.noticing.possible_lacks import objection
-
         why = objection(notices, self.known_names)
         if not why:
             self._cleared = notices

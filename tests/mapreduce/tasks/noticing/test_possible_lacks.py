@@ -7,11 +7,12 @@ from pathlib import Path
 import pytest
 
 from mapreduce.system.difference_rule import REPORTED
+from mapreduce.tasks.noticing import known_names as module
 from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing import possible_lacks as module
+from mapreduce.tasks.noticing.known_names import known_names
 from mapreduce.tasks.noticing.listings import ALL, listing_mark
 from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.possible_lacks import known_names, objection, possible_lacks
+from mapreduce.tasks.noticing.possible_lacks import digest, objection, possible_lacks
 from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, host_name, value_mark
 
 
@@ -144,7 +145,7 @@ def test_a_file_on_a_disk_that_both_see_is_not_doubted(doubted) -> None:
 
 
 def test_elsewhere_only_a_miss_counts_and_below_unlisted_folders_only_that_of_a_folder() -> None:
-    known = b"".join(map(module._digest, ("listed /", "/data", "listed /data", "/data/lists")))
+    known = b"".join(map(digest, ("listed /", "/data", "listed /data", "/data/lists")))
     lacks = [Notice(kinds.READ, "/data/lists", "@1"), Notice(kinds.READ, "/data/lists/a", kinds.NO_FOLDER)]
     others = [Notice(kinds.READ, "/data/lists", "2:3@1"), Notice(kinds.READ, "/data/lists/a", "@1")]
     others += [Notice(kinds.READ, path, kinds.NO_FOLDER) for path in ("/data/other/a", "/usr/bin/a")]

@@ -17,7 +17,7 @@ from typing import Any
 
 from mapreduce import Job
 from mapreduce.packing.user_code.code import Code
-from mapreduce.tasks.noticing import possible_lacks
+from mapreduce.tasks.noticing import known_names
 from p2p.client.files import FileClient
 from p2p.client.receiving import direct_outputs, ring_outputs
 from p2p.client.receiving.delivery_process import deliver
@@ -91,7 +91,7 @@ class Outputs:
             return DeliveryService(lambda: keys, address, warn, outputs, start)
 
         ring.interception.replace(runner, "DeliveryService", service)
-        for module in (direct_outputs, possible_lacks):  # a seed must run alike everywhere
+        for module in (direct_outputs, known_names):  # a seed must run alike everywhere
             ring.interception.replace(module, "known_names", lambda **_: b"")
         ring.interception.replace(many_files, "AT_A_TIME", 1)  # without threads
         ring.interception.replace(file_messages, "FILES_AT_A_TIME", ring.random.choice((2, 1_000)))
