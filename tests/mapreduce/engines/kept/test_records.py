@@ -99,7 +99,7 @@ def test_a_change_of_what_a_task_has_used_is_seen_and_named(
     assert run(rows) == ([[read()]] * 2, 2, f"n: not reused: {named} has changed")
 
 
-@pytest.mark.slow
+# No mark: a decorated function's `scandir` would make the times of files count for all tasks of this module.
 def test_reads_through_a_descriptor_python_files_as_data_and_the_kinds_of_entries_count() -> None:
     fsspec = pytest.importorskip("fsspec")
     Path("t1.py").write_text("1")

@@ -15,6 +15,7 @@ import pyarrow.parquet as pq
 import pytest
 import ringreduce as rr
 
+from mapreduce.interfaces.datasets.running import rechecking
 from mapreduce.packing.specs.repeatable import may_repeat
 from mapreduce.planned import planned_step
 
@@ -193,6 +194,7 @@ def calls_in(text: str) -> Counter[int]:
 
 def check_effects(name: str) -> None:
     write_inputs()
+    rechecking._lines.clear()  # while an earlier case's garbage lasts, its line would count as a loop
     log = Path("calls").absolute()
     assert PROGRAMS[name](noting(log), {}) == NUMBERS
     assert calls_in(log.read_text()) == Counter(NUMBERS)
