@@ -19,7 +19,7 @@ def test_a_peer_stopped_for_ten_seconds_comes_back_and_no_other_is_buried(
     config: SwimConfig, seed: int
 ) -> None:
     cluster = Cluster(16, config=config, seed=seed)
-    cluster.run(3 + seed / 7)
+    cluster.run(3 + seed % 21 / 7)
     cluster.pause(5)
     cluster.run(10)
     cluster.resume(5)

@@ -99,7 +99,7 @@ def test_a_change_of_what_a_task_has_used_is_seen_and_named(
     assert run(rows) == ([[read()]] * 2, 2, f"n: not reused: {named} has changed")
 
 
-# No mark: a decorated function's `scandir` would make the times of files count for all tasks of this module.
+@pytest.mark.slow
 def test_reads_through_a_descriptor_python_files_as_data_and_the_kinds_of_entries_count() -> None:
     fsspec = pytest.importorskip("fsspec")
     Path("t1.py").write_text("1")
@@ -535,7 +535,7 @@ def test_a_global_that_the_program_sets_does_not_make_its_whole_module_count() -
     assert (done.stdout, done.stderr) == ("[2, 2]\n", "n: reused 2 of 2 tasks\n")
 
 
-@pytest.mark.slow
+# No mark: what a decorated function names counts for all tasks of this module, and file times would.
 def test_a_module_of_ringreduce_under_another_name_is_not_the_users(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "alias.ringreduce", file_contents)
     rows = rr.read("in").map(lambda line: int(line) + 1)
