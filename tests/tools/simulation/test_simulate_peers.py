@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import subprocess
 import sys
@@ -149,14 +150,16 @@ def test_a_planted_mistake_replaces_a_name_that_the_product_has(plant: str) -> N
 
 
 @pytest.mark.slow
+@pytest.mark.filterwarnings("ignore::ResourceWarning")
 @pytest.mark.parametrize("plant", PLANTS)
 def test_a_planted_mistake_breaks_a_promise(plant: str) -> None:
     """A change of the product may shift the pinned seed. Then a search follows, which can take minutes."""
     mistake = PLANTS[plant]
     pinned = run_seed(NOTICED_BY[plant], story=mistake.story, patch=mistake.patch)
-    assert (
-        pinned.violation or first_noticing(mistake, range(500 if mistake.story == STORM else 100)) is not None
-    )
+    searched = range(500 if mistake.story == STORM else 100)
+    is_noticed = pinned.violation or first_noticing(mistake, searched) is not None
+    gc.collect()  # a broken promise ends a story while its peers have files open
+    assert is_noticed
 
 
 @pytest.mark.slow
