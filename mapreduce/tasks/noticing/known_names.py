@@ -1,6 +1,7 @@
 """The facts about a submitter's machine by which peers judge for it; see `possible_lacks`.
 
 They name its variables, its files and its exclusions. They say nothing of contents or passwords.
+Stored specs hold their digests, so a fact keeps its spelling.
 
 Shell: looks at this machine's variables and folders.
 """
@@ -43,8 +44,8 @@ def known_names(*, is_thorough: bool = False) -> bytes:
         *(f"excluded {pattern.strip('/')}" for pattern in exclusions.patterns[:MAX_ENTRIES]),
         os.curdir,
         os.pardir,
-        f"{os.curdir} is {current_directory()}",
-        f"{HOME} is {os.path.expanduser(HOME)}",
+        f"folder {current_directory()}",
+        f"home {os.path.expanduser(HOME)}",
         f"host {host_name()}",
         f"host {host_name()} in {directory_mark()}",
     ]

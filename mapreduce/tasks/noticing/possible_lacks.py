@@ -70,10 +70,10 @@ def _may_differ(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
         case kinds.VARIABLE | kinds.DEFAULT:
             return _may_have_other_value(notice, known, lacks_dotenv=lacks_dotenv)
         case kinds.READ | kinds.NAMED | kinds.GIVEN | kinds.MAYBE_KEY | kinds.GLOBBED:
-            # A masked value of `--env` may be any folder. The judge accepts what a peer has there.
             found = notice.mark.partition("@")[0]
             if digest(f"{path}={found}") in known:  # both see one disk
                 return False
+            # A masked value of `--env` may be any folder. The judge accepts what a peer has there.
             may_have = (MASK in notice.subject and not found) or _may_have(path, notice, known)
             return may_have and "__pycache__" not in path.parts and not _was_at_home(notice, known)
         case kinds.WROTE | kinds.LOST:
@@ -96,9 +96,9 @@ def _may_have_other_value(notice: Notice, known: bytes, *, lacks_dotenv: bool) -
 
 def _as_known(path: PurePosixPath, known: bytes) -> PurePosixPath:
     """Spell an absolute path from the submitter's current directory or home, if it leads through one."""
-    for start in (curdir, HOME):
+    for fact, start in (("folder", curdir), ("home", HOME)):
         for folder in (path, *path.parents):
-            if digest(f"{start} is {folder}") in known:
+            if digest(f"{fact} {folder}") in known:
                 return start / path.relative_to(folder)
     return path
 
@@ -106,7 +106,7 @@ def _as_known(path: PurePosixPath, known: bytes) -> PurePosixPath:
 def _may_have(path: PurePosixPath, notice: Notice, known: bytes) -> bool:
     """The nearest folder decides. Elsewhere than in the project, what a peer has found is its own."""
     is_elsewhere = path.is_absolute()
-    if digest(str(path)) in known:
+    if not path.parts or digest(str(path)) in known:
         return not is_elsewhere or notice.mark.startswith("@")
     for folder in path.parents:
         if digest(f"listed {folder}") in known:

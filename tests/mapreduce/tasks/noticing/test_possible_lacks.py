@@ -160,3 +160,13 @@ def test_an_objection_names_the_options_as_text(doubted, monkeypatch) -> None:
     assert all(one in why for one in ("--env 'peers:./a b'", "--share 'a b'", "--env peers:MODEL"))
     assert why.endswith("add --env MODEL")
     assert not objection([], known_names())
+
+
+def test_the_stored_facts_of_a_withheld_result_do_not_clear_it() -> None:
+    known = b"".join(map(digest, ("folder /project", "data", "/project/data", "..")))  # as 0.15.0 wrote them
+    lacks = [
+        Notice(kinds.WROTE, "/project/new.png", "2:3@1", "another"),
+        Notice(kinds.READ, "/project/data/a", "@1", "another"),
+        Notice(kinds.GLOBBED, ".", "1f@a", "another"),
+    ]
+    assert possible_lacks(map(Notice.line, lacks), known) == lacks
