@@ -9,8 +9,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import assert_never
 
-from msgspec.structs import replace
-
 from mapreduce.engines.protocol.failures import NO_ROOM
 from mapreduce.engines.protocol.messages import (
     AskFate,
@@ -203,8 +201,7 @@ class WorkerMessages:
             if not only_waits and message.failure.cause is not Cause.HAS_STATE:  # state ends the whole job
                 self.out.event("failed", peer.node, f"{name}: {message.failure.message}", now)
             if (failure := run.failed(peer, message, now)) is not None:
-                texts = failure.message, self._objection(failure.notices)
-                self.fail(replace(failure, message="; ".join(filter(None, texts))), now)
+                self.fail(failure, now)
             elif (message.call or message.restart) and may_grant:
                 self.out.send_all(run.grants.grant_to_all(now))
         self.out.send(peer.node, run.settled(peer.node, [message.attempt])[1])

@@ -170,3 +170,12 @@ def test_the_stored_facts_of_a_withheld_result_do_not_clear_it() -> None:
         Notice(kinds.GLOBBED, ".", "1f@a", "another"),
     ]
     assert possible_lacks(map(Notice.line, lacks), known) == lacks
+
+
+def test_the_submitters_home_is_known_by_its_absolute_path_too(doubted, monkeypatch) -> None:
+    home = Path.cwd()
+    monkeypatch.setenv("HOME", str(home))
+    (home / "stop.txt").touch()
+    monkeypatch.chdir("data")
+    missed = [Notice(kinds.READ, f"{home}/{name}", "@1", "another") for name in ("stop.txt", "none")]
+    assert doubted(*missed) == [f"{home}/stop.txt"]
