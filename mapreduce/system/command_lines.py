@@ -66,18 +66,12 @@ def commands_in(words: Sequence[str]) -> list[Command]:
     return [_command_of(group, is_piped="|" in text) for group in groups if group]
 
 
-def variables_in(words: Sequence[str], *, only_needed: bool = False) -> list[str]:
-    """Return the variables that a shell's text reads and does not set.
-
-    Args:
-        only_needed: A use that has a default, as in `${JOBS:-1}`, is left out.
-    """
+def variables_in(words: Sequence[str]) -> list[str]:
+    """Return the variables that a shell's text reads and does not set."""
     text = _shell_text(words) or ""
     if "<<" not in text:  # in a here-document, `#` begins no comment
         text = _QUOTED_OR_COMMENT.sub(r"\1", text)
     text = re.sub("'[^']*'", "", text)
-    if only_needed:
-        text = re.sub(r"\$\{\w+:?-", "", text).replace(":=", "=")
     own = re.findall(r"\b(\w+)=", text) + re.findall(r"\b(?:for|read) +(?:-r +)?(\w+)", text)
     return [name for name in re.findall(r"(?<!\\)\$\{?([A-Za-z_]\w*)", text) if name not in own]
 

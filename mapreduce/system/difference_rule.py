@@ -14,11 +14,7 @@ later in such a pool                     `catching` collects it. The pool goes o
                                          why (`mapreduce.extensions.stand_in.fallback_rule`).
 in a pool that cannot fall back          The pool stops. Its unfinished calls raise `ShareFailed`, and so
                                          does its end (`mapreduce.system.sharing.share_errors`).
-but a right program may meet it          It is a warning. A guess must neither repeat calls nor fail them.
 =======================================  ==================================================================
-
-A difference concerns what the user's own code reads or sets. What a library does for itself is none, and
-whoever notices that only warns.
 
 Code that notices a difference calls one of three functions. Each takes the first way of its line that it can:
 
@@ -62,7 +58,6 @@ class Difference(NamedTuple):
         advice: This text is for a program that was not started as a command, or that no option helps.
         options: These options remove the difference.
         kind: See `warn`.
-        may_be_harmless: The difference is a guess, or the code seems to be written for both cases.
         outlasts_fallback: Running the unfinished calls here does not mend the difference, if others have
             finished on the ring.
     """
@@ -71,7 +66,6 @@ class Difference(NamedTuple):
     advice: str = ""
     options: Options = Options()  # a tuple
     kind: str = ""
-    may_be_harmless: bool = False
     outlasts_fallback: bool = False
 
     @property
@@ -150,12 +144,10 @@ def catching() -> Iterator[list[Difference]]:
 
 @contextmanager
 def refusing() -> Iterator[None]:
-    """Raise one `ShareFailed` for the certain differences that this thread reports in the block."""
+    """Raise one `ShareFailed` for the differences that this thread reports in the block."""
     with catching() as met:
         yield
-    for guess in (one for one in met if one.may_be_harmless):
-        warn(guess.text, kind=guess.kind)
-    certain = list({one.cause: one for one in met if not one.may_be_harmless}.values())
+    certain = list({one.cause: one for one in met}.values())
     if not certain:
         return
     if has_stand_in():  # a program for one machine does not expect the error, and may catch all
@@ -199,8 +191,6 @@ def report(difference: Difference) -> None:
         _Process.passed_on[difference.text] = REPORTED
     elif (caught := _caught.get()) is not None:
         caught.append(difference)
-    elif difference.may_be_harmless:
-        warn(difference.text, kind=difference.kind)
     else:
         text = ending_with(_line_of(difference), difference.options)
         warn(text, kind=difference.kind or difference.finding)  # the pool's end may take hours

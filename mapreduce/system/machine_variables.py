@@ -10,6 +10,7 @@ So does `--env peers:PATH`, with `PEERS_OWN_PATH` and the path in hexadecimal: a
 
 from __future__ import annotations
 
+import re
 from collections.abc import Container, Iterable
 from enum import Flag, auto
 from functools import lru_cache
@@ -45,6 +46,7 @@ _TABLE = {
     # The locale and the installed libraries, on which results can depend.
     Exempt.LIBRARY_WARNING: "ARROW_* CONDA_* KMP_* LANG LANGUAGE LC_* LD_* MPLBACKEND OPENBLAS_*",
 }
+_OF_MACHINE = r"(?i)^(?:SSL|TQDM)_|CACHE|_(?:BUNDLE|CERTS|DATA|DIR|HOME|PARALLELISM|PATH|PROXY|ROOT|THREADS)$"
 _SETTINGS = ("PYTHONTZPATH",)  # these match a prefix of the table, but choose what a program computes
 
 
@@ -53,6 +55,11 @@ def is_exempt(name: str, exemption: Exempt) -> bool:
     """Whether a variable belongs to the machine in this respect."""
     groups = (patterns.split() for exemptions, patterns in _TABLE.items() if exemption in exemptions)
     return name not in _SETTINGS and any(_matches(name, pattern) for group in groups for pattern in group)
+
+
+def describes_machine(name: str) -> bool:
+    """Whether a variable is one of the login, or names a machine's folder, proxy or number of threads."""
+    return is_exempt(name, Exempt.LIBRARY_WARNING) or re.search(_OF_MACHINE, name) is not None
 
 
 def is_peers_own(name: str, variables: Container[str]) -> bool:

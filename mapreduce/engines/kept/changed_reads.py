@@ -58,6 +58,7 @@ from mapreduce.tasks.caching.reads import (
 from mapreduce.tasks.caching.result_entries import Stored
 from mapreduce.tasks.noticing import notices
 from mapreduce.tasks.noticing.notices import Notice
+from mapreduce.tasks.noticing.working_paths import PeersOwnPaths
 
 _OUR_FOLDER = os.path.join(DEFAULT_KEEP_IN, "")  # What changes there is no edit.
 MAX_ROW_FILES = 20  # Of those that a run has lacked, so many are noted, for the advice of the next.
@@ -131,13 +132,17 @@ class UsersSide:
             yield from self._unsent([lack for lack in lacks if not lack.tag], stored)
 
     def _unsent(self, lacks: Sequence[Lack], stored: Stored) -> Iterator[Notice]:
+        own_paths = PeersOwnPaths(self.project, self._sent)
         for read, _, subject, host in lacks:
-            is_meant = read.kind == VARIABLE and is_peers_own(subject, self._sent)
+            is_variable = read.kind == VARIABLE
+            is_meant = (
+                is_peers_own(subject, self._sent) if is_variable else self._location(subject) in own_paths
+            )
             if is_meant or self._is_given(read.kind, subject):
                 continue
             if read.digest and not self._differs(read, stored.version):
                 continue
-            if read.kind == VARIABLE:
+            if is_variable:
                 kind = notices.LIBRARY_VARIABLE if read.origin == NEEDED else notices.VARIABLE
                 yield Notice(kind, subject, "other" if read.digest else "", host)
             else:

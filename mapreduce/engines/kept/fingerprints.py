@@ -26,6 +26,7 @@ from typing import Any, NamedTuple
 from mapreduce.engines.kept.mentioned_files import MAX_PATH_CHARS, MAX_QUERY_CHARS, strings_in
 from mapreduce.engines.kept.parts import digest
 from mapreduce.packing.user_code.installed import Installation
+from mapreduce.packing.user_code.state.cache_contents import changed_caches
 from mapreduce.packing.user_code.state.capture import Capture, capture_of
 from mapreduce.packing.user_code.state.definitions import with_packages
 from mapreduce.packing.user_code.state.digests import Digests
@@ -75,6 +76,7 @@ def fingerprint(values: Mapping[str, Any], asked: Collection[str], *, inline: bo
         found.doubts += [f"it finds code with {name}" for name in sorted(found.names & _FIND_ANY_CODE)]
         if "modules" in found.names and "sys" in found.libraries:
             found.doubts.append("it finds code with sys.modules")
+    walk.run(_by_name(changed_caches(found)))
     capture = Capture(found=found)
     settings = capture.settings.values.items()
     walk.run(

@@ -93,7 +93,7 @@ from mapreduce.plan import UNKEPT, Split, default_partitions, execution_order
 from mapreduce.planned import Keep, PlannedJob, PlannedStep
 from mapreduce.records.inputs.split_planning import STABLE_TASKS, InputSource
 from mapreduce.records.readers import Csv, JsonLines, Parquet, Text
-from mapreduce.system.difference_rule import catching, report
+from mapreduce.system.difference_rule import catching
 from mapreduce.system.warning_lines import KeepLine, ReuseLine
 from mapreduce.tasks.noticing import differences
 
@@ -506,11 +506,7 @@ class Checker:
             return f"{_shown(changed[0])} has changed", doubt
         with catching() as met:
             differences.tell(use.name for use in uses if use.kind == u.NOTICE)
-        if lacks := [one.finding for one in met if not one.may_be_harmless]:
-            return f"in the earlier run, {lacks[0]}", doubt
-        for guess in met:
-            report(guess)
-        return "", doubt
+        return f"in the earlier run, {met[0].finding}" if met else "", doubt
 
     def _is_same_there(self, use: Use, stamp: str) -> bool:
         if stamp == use.stamp or (use.kind == u.APPENDED and stamp > (use.stamp or "")):

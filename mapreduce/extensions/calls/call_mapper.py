@@ -56,6 +56,7 @@ from mapreduce.packing.user_code.user_frames import users_traceback
 from mapreduce.plan import OWN_SIDE_FILE, UNKEPT
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.system import difference_rule
+from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.plain_text import size_text
 from mapreduce.tasks.attempts.machine_errors import machine_error_in
@@ -155,10 +156,11 @@ class TaskExit:
         finally:
             signal.signal(signal.SIGALRM, signal.SIG_IGN)
         if is_late:
-            print(
-                "warning: a worker has not finished its exit, so its last writes may be lost: its threads or "
-                f"exit handlers still ran after {self.timeout_s:g} s; raise exit_timeout_s",
-                file=sys.stderr,
+            finding = (
+                "a worker has not finished its exit, so its last writes may be lost: its threads or exit"
+            )
+            report(
+                Difference(f"{finding} handlers still ran after {self.timeout_s:g} s", "raise exit_timeout_s")
             )
 
 

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from mapreduce.extensions.calls import call_mapper
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.system.failpoints import failpoint
+from mapreduce.system.machine_variables import is_peers_own
 from mapreduce.system.path_texts import lacks_folder
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.tasks.child.shared_folder import current_folder
@@ -24,6 +25,7 @@ from mapreduce.tasks.noticing.given_paths import paths_of_program, refuse_unreac
 from mapreduce.tasks.noticing.named_needs import variables_named
 from mapreduce.tasks.noticing.notices import PROGRAM, Notice
 from mapreduce.tasks.noticing.this_machine import host_name
+from mapreduce.tasks.noticing.working_paths import PeersOwnPaths
 
 Missing = tuple[bytes, bool, bool]
 """A path in the client's form; whether its folder is missing too; whether it is shared, but is elsewhere.
@@ -79,13 +81,17 @@ def look_around(given: dict[bytes, bool], variables: Sequence[str], programs: Se
 def _missing_programs(names: Sequence[str]) -> list[Notice]:
     from mapreduce.tasks.noticing.started_programs import is_on_path  # local workers start sooner without it
 
-    return [Notice(PROGRAM, name, host=host_name()) for name in names if not is_on_path(name)]
+    missing = (name for name in names if not (is_on_path(name) or is_peers_own(name, os.environ)))
+    return [Notice(PROGRAM, name, host=host_name()) for name in missing]
 
 
 def _missing(paths: Sequence[str]) -> Iterator[Missing]:
     folder = current_folder()
+    peers_own = PeersOwnPaths(os.getcwd())
     for path in dict.fromkeys(paths):
         place = os.path.expanduser(path)
+        if os.path.abspath(place) in peers_own:
+            continue
         if os.path.lexists(place) and not os.path.exists(os.path.join(place, MOUNT_POINT)):
             continue
         if folder is None or not os.path.isabs(path):

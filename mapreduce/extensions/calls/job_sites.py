@@ -50,6 +50,7 @@ from mapreduce.interfaces.sessions.session import Session
 from mapreduce.own_inputs import Items, OwnInputs
 from mapreduce.planned import Keep, PlannedJob
 from mapreduce.reports.report.progress import Progress
+from mapreduce.system.sharing import share_errors
 from mapreduce.system.timed_queues import next_within
 from mapreduce.system.warning_lines import ReuseLine
 from mapreduce.tasks.common.orders import CallReport
@@ -179,7 +180,7 @@ class JobSites:
                 elif isinstance(event, child_output.Printed):
                     self._report(Notice(event.text))
                 elif problem := child.exit_problem():
-                    self._report(Notice(f"warning: {problem}"))
+                    share_errors.of_process.add(problem)
 
     def close(self, *, kills: bool) -> None:
         """Wait for the jobs or cancel them, and tell how many calls were reused."""

@@ -36,6 +36,7 @@ from mapreduce.packing.user_code import held_sources
 from mapreduce.packing.user_code.code import MAIN
 from mapreduce.packing.user_code.inherited.script_setup import present_setup
 from mapreduce.packing.user_code.state.bytecode import uses_of
+from mapreduce.packing.user_code.state.cache_contents import CacheContent
 from mapreduce.packing.user_code.state.capture import Capture
 from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.packing.user_code.state.heap import PLAIN
@@ -74,6 +75,9 @@ class ProgramSnapshot:
         self._named = _Variables(found.plain_tables, digested)
         for module, path in (*found.places, *capture.library_globals):
             self._named.watch(partial(attrgetter(path), sys.modules[module]))
+        for content in capture.globals.values.values():
+            if type(content) is CacheContent:
+                self._named.watch_value(content.results)
         for kind in found.classes:
             self._named.watch_all(vars(kind), found.names & vars(kind).keys())
         for function in found.functions:

@@ -64,6 +64,7 @@ class Arrivals:
         max_failures: The run stops once this many commands have failed.
         new_files: It gets the files that the commands have written outside `{out}`.
         missed_by: It takes an input's name, and says why its command has lacked a file, or returns "".
+        missed_in_folder: It does so for a command that has listed its input's folder.
     """
 
     def __init__(
@@ -74,8 +75,10 @@ class Arrivals:
         max_failures: int | None = None,
         new_files: NewFiles | None = None,
         missed_by: Callable[[str], str] = lambda _: "",
+        missed_in_folder: Callable[[str], str] = lambda _: "",
     ) -> None:
         self._missed_by = missed_by
+        self._missed_in_folder = missed_in_folder
         self._new_files = new_files
         self._receiver = receiver
         self._directory = directory
@@ -122,6 +125,8 @@ class Arrivals:
                         entry.failure = loss or self._missed_by(os.fsdecode(owner))
                     loss = ""
                     yield entry
+                case "listed", owner:
+                    loss = loss or self._missed_in_folder(os.fsdecode(owner))
                 case "lost", owner, name, _ if name == _copy_of(owner):
                     loss = loss or "its change to its input is lost: print the result, or write a new file"
                 case "lost", _, name, reason:

@@ -133,7 +133,7 @@ class FileCommand:
         code = yield from printed_rows(words, workspace.cwd, variables, self.timeout_s)
         self._check_success(shown(file.name), workspace, code, bytes(stderr))
         if self._may_have_sought_neighbours(workspace):
-            warn("a command has listed its file's folder, which holds no other file: --side-file adds them")
+            yield "listed", os.fsencode(file.name)
         yield from self._result_rows(file.name, workspace)
         workspace.clear()
 

@@ -124,6 +124,7 @@ class Script:
         folders: These folders are created before the script starts.
         times_ns: It says when each file and folder of the inputs was last modified.
         private: Only their owner may read these files and folders of the inputs.
+        links: These copies among the inputs are replaced by links, each with its text.
         share: The next life finds these paths as this one left them.
         secrets: The script gets these anyway. Its standard error is stored without them.
         saver: This pickled function makes the `FileSaver`.
@@ -139,6 +140,7 @@ class Script:
     folders: tuple[str, ...]
     times_ns: tuple[tuple[str, int], ...] = ()
     private: tuple[str, ...] = field(default=(), compare=False)
+    links: tuple[tuple[str, str], ...] = ()
     share: tuple[str, ...] = ()
     secrets: tuple[str, ...] = field(default=(), compare=False, repr=False)
     saver: bytes = field(kw_only=True, compare=False)
@@ -189,6 +191,10 @@ class Script:
             else:
                 shutil.copy(source, copy)
         self._restore_times_and_modes(here)
+        for name, target in sorted(self.links, reverse=True):  # the inner ones first
+            if os.path.exists(copy := os.path.join(here, name)):
+                (shutil.rmtree if os.path.isdir(copy) else os.unlink)(copy)
+                os.symlink(target, copy)
         return list(dict.fromkeys(os.path.normpath(os.path.join(here, folder)) for folder, _ in modules))
 
     def _rows(self, top: str, staging: str, life: int) -> Iterator[Any]:

@@ -40,6 +40,7 @@ _BARE_WORD = re.compile(r"[^\s'\"`;|&<>()=]+")
 _QUOTED_WORD = re.compile(r"(?<=['\"])[^'\"]+(?=['\"])")
 _ESCAPED_WORD = re.compile(r"(?:\\.|[^\s'\"`;|&<>()=])+")
 _PATH_IN_SCRIPT = re.compile(r"[\w/-]*[./][\w./-]+|(?<=['\"])[\w-]+(?=['\"])")
+_GLOB_IN_SCRIPT = re.compile(r"(?<![\w$/}.*-])(?:[\w.-]+/[\w./*-]*\*[\w./*-]*|[\w-]*\*[\w*-]*\.\w+)")
 _PROGRAM_IN_SCRIPT = re.compile(r"[\w./+-]+")
 _OTHER_CODE = (
     ".cjs",
@@ -80,7 +81,7 @@ class Mentions(NamedTuple):
         keys: It lists the key files among `files` that are included only because of a script's package.
         matched_keys: It lists those that are included only because of a pattern such as `*.json`.
         beside: It lists the words that hold a placeholder, and so may name a file beside each input.
-        unsent: It lists the folders that the command names, and the files and folders that its scripts name.
+        unsent: It lists the folders that the command names, and what its scripts name or match.
         elsewhere: It lists the paths of programs and other files, including those that its scripts name.
     """
 
@@ -112,7 +113,9 @@ def mentions_of(command: str) -> Mentions:
     elsewhere += _modules_beside(elsewhere)
 
     for script in filter(_is_script, sent):
-        paths.update(_PATH_IN_SCRIPT.findall(_text_of(script)))
+        text = _text_of(script)
+        paths.update(_PATH_IN_SCRIPT.findall(text))
+        paths.update(path for pattern in _GLOB_IN_SCRIPT.findall(text) for path in glob(pattern))
     for script in filter(_is_script, sent + elsewhere):
         elsewhere += _outside_paths(script)
     elsewhere = sorted(filter(os.path.isfile, set(elsewhere)))

@@ -69,9 +69,8 @@ class _Fallback:
         if not why_not:
             _announce(met, standing.lost_call_count)
             return True
-        fatal = [one for one in met if not one.may_be_harmless]
         for difference in met:
-            if fatal and difference is fatal[0]:
+            if difference is met[0]:
                 finding = f"{difference.finding} (the pool cannot go on here, since {why_not})"
                 rule.report(difference._replace(finding=finding))
             else:

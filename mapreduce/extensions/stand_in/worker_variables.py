@@ -11,8 +11,8 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from functools import cache
 
+from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.plain_text import some_of
-from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import hooks, surroundings
 
 _STARTS = ("wrapped os.system", "wrapped os.posix_spawn", "wrapped subprocess._fork_exec")
@@ -44,12 +44,10 @@ def initialize(
 
 @cache
 def _listen_for_starts() -> None:
-    _listening.enter_context(hooks.listening(dict.fromkeys(_STARTS, _warn_of_withheld)))
+    _listening.enter_context(hooks.listening(dict.fromkeys(_STARTS, _report_withheld)))
 
 
-def _warn_of_withheld(*_: object) -> None:
+def _report_withheld(*_: object) -> None:
     if names := sorted(name for name in _withheld if name not in os.environ):
-        warn(
-            f"a call has started a subprocess without {some_of(names, 5)}, which your program has set: "
-            "send the variables that it needs with --env NAME"
-        )
+        finding = f"a call has started a subprocess without {some_of(names, 5)}, which your program has set"
+        report(Difference(finding, "send the variables that it needs with --env NAME"))

@@ -172,14 +172,13 @@ class JobFiles:
             self._add(path, prefix + name)
         return prefix
 
-    def _add(self, path: str, name: str) -> None:
+    def _add(self, path: str, name: str, above: tuple[str, ...] = ()) -> None:
         if os.path.isdir(path):
+            above += (os.path.realpath(path),)
             for inner in self._sendable(path, names_in(path)):
                 whole = os.path.join(path, inner)
-                if os.path.islink(whole) and os.path.isdir(whole):
-                    warn(f"tasks get a linked subdirectory only if you name it too: {whole}#{name}/{inner}")
-                else:
-                    self._add(whole, os.path.join(name, inner))
+                if os.path.realpath(whole) not in above:  # a link may lead in a circle
+                    self._add(whole, os.path.join(name, inner), above)
             return
         if name not in self.side_files:
             self.files.append(name)

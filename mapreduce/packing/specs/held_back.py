@@ -72,10 +72,13 @@ def unnamed(keys: Mapping[str, str], pickled: bytes) -> dict[str, str]:
     return {name: path for name, path in keys.items() if not is_named(path)}
 
 
-def listing_of(keys: Mapping[str, str]) -> dict[str, bytes]:
-    """Return the file that tells workers of these key files, by its name; nothing if there are none."""
-    if not keys:
-        return {}
+def listing_of(keys: Mapping[str, str], remedies: Mapping[str, str] | None = None) -> dict[str, bytes]:
+    """Return the file that tells workers of these key files, by its name; nothing if there are none.
+
+    Args:
+        remedies: It says how to send each further path, or `$VARIABLE`, that stays behind.
+    """
     inside = os.path.join(os.getcwd(), "")
-    shown = {name: path.removeprefix(inside) for name, path in sorted(keys.items())}
-    return {HELD_BACK_FILE: json.dumps(shown).encode()}
+    listed = {name: [name, remedy] for name, remedy in sorted((remedies or {}).items())}
+    listed |= {name: [path.removeprefix(inside), ""] for name, path in sorted(keys.items())}
+    return {HELD_BACK_FILE: json.dumps(listed).encode()} if listed else {}

@@ -19,7 +19,7 @@ import contextlib
 import copyreg
 import sys
 from collections import ChainMap
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property, partialmethod
 from itertools import count
 from types import BuiltinMethodType, CodeType, FunctionType, MethodType, ModuleType
@@ -36,6 +36,7 @@ from mapreduce.packing.user_code.script_classes import (
     filled_members,
     reset_registries,
 )
+from mapreduce.packing.user_code.state.bytecode import calls_globals
 from mapreduce.packing.user_code.state.generators import shared_reduction
 from mapreduce.packing.user_code.state.lazy_imports import (
     is_lazy,
@@ -71,6 +72,7 @@ def pickled_by_value(
 
     taken_apart = cloudpickle.Pickler.dispatch_table[CodeType]
     of_main: list[Any] = []
+    unsent: list[Any] = []
     usual: set[type] = set()  # a table may hold millions of their objects
     main = sys.modules[MAIN]
     main_name = _name_of(main)
@@ -91,8 +93,14 @@ def pickled_by_value(
             if parameters := getattr(function, "__type_params__", ()):  # cloudpickle drops them
                 _, special_attributes = reduced[2]
                 special_attributes["__type_params__"] = parameters
+            used = reduced[2][1]["__globals__"]
+            if function.__globals__ is vars(main) and calls_globals(function):
+                from mapreduce.packing.user_code.unnamed_globals import unnamed_globals
+
+                sent, others = unnamed_globals(vars(main))
+                used.update(sent | used)
+                unsent.extend(others)
             if named:  # `reducer_override` never sees a plain dict or list
-                used = reduced[2][1]["__globals__"]
                 containers = {key: id(one) for key, one in used.items() if type(one) in (dict, list, tuple)}
                 for key in (key for key, identity in containers.items() if identity in named):
                     make, arguments = named[containers[key]]
@@ -143,8 +151,8 @@ def pickled_by_value(
     pickler.globals_ref[id(vars(main))] = _Names(carried_namespace, main_name, sent)
     if job_module:
         pickler.globals_ref[id(vars(sys.modules[job_module]))] = _Names(namespace, job_module)
-    # The list is full when its turn comes: it stands behind the value.
-    pickler.dump(Deferred(_arrived, value, of_main, main_name))
+    # The lists are full when their turn comes: they stand behind the value.
+    pickler.dump(Deferred(_arrived, value, of_main, main_name, unsent))
     return stream.getvalue()
 
 
@@ -191,13 +199,15 @@ def _name_of(main: ModuleType) -> str:
     return name if sys.modules.setdefault(name, main) is main else MAIN
 
 
-def _arrived(value: Any, of_main: list[Any], main_name: str) -> Any:
+def _arrived(value: Any, of_main: list[Any], main_name: str, unsent: Sequence[Any] = ()) -> Any:
     """Return a value, after telling its parts of `__main__` of their new module."""
     for definition in of_main:
         with contextlib.suppress(AttributeError, TypeError):  # a metaclass may refuse it
             definition.__module__ = main_name
         if "." not in definition.__qualname__:
             carried_namespace(main_name, {}).setdefault(definition.__qualname__, definition)
+    for one in unsent:  # another function may have named it
+        carried_namespace(main_name, {}).setdefault(one._name, one)
     return value
 
 

@@ -35,6 +35,7 @@ Shell: looks at the modules of this process, and sets their globals.
 
 from __future__ import annotations
 
+import os
 import sys
 from collections.abc import Container, Mapping, Sized
 from contextvars import ContextVar
@@ -44,15 +45,17 @@ from typing import Any, NamedTuple
 
 from mapreduce.errors import BadValue
 from mapreduce.packing.user_code.by_reference import packed_value
-from mapreduce.packing.user_code.state.definitions import is_imported, module_of
+from mapreduce.packing.user_code.sizing import MAX_OBJECT_BYTES, is_small_and_public
+from mapreduce.packing.user_code.state.bytecode import uses_of
+from mapreduce.packing.user_code.state.definitions import is_imported, is_own, module_of
 from mapreduce.packing.user_code.state.module_sources import is_edited, source_of
 from mapreduce.packing.user_code.state.reach import GlobalName, Reach, reach
-from mapreduce.packing.user_code.state.script_code import replaced_by_program, set_by_program
+from mapreduce.packing.user_code.state.script_code import replaced_by_program, script_scopes, set_by_program
 from mapreduce.packing.user_code.state.shared_memory import shared_objects
 from mapreduce.packing.user_code.state.variables import differs_from_source, variables_in
 from mapreduce.planned import PlannedJob
 
-MAX_OBJECT_BYTES = 16 << 20  # of a value that is no data, such as a model
+_LISTING = ("glob", "iglob", "iterdir", "listdir", "rglob", "scandir", "walk")
 _PASS_IT = "if they need this program's value, pass it as an argument"
 _SET_IT_UP = "set it up in a module that your functions import, or in an initializer"
 
@@ -118,12 +121,38 @@ def changed_globals(
             problems.append(_problem(place, reason))
         else:
             changed[place] = doubtful[place]
-    if with_drawn:
-        changed |= {
-            place: value for place, value in doubtful.items() if place[1] in source_of(place[0]).drawn
-        }
+    drawn = {place: value for place, value in doubtful.items() if place[1] in source_of(place[0]).drawn}
+    for place, value in drawn.items() if with_drawn else ():
+        if _names_temporary_file(value):
+            if _may_be_read_later(place, found):
+                changed[place] = value
+                meant.add(place)
+        elif _is_shared(value):
+            changed[place] = value
     checked = sendable(changed, meant)
     return checked._replace(values=sent | checked.values, problems=problems + checked.problems)
+
+
+def _names_temporary_file(value: Any) -> bool:
+    from mapreduce.system.path_texts import Spelling, paths_in
+    from mapreduce.system.sharing.share_advice import temporary_folders
+
+    folders = tuple(os.path.join(folder, "") for folder in temporary_folders())
+    held = value.name if module_of(type(value)) == "tempfile" else value
+    paths = paths_in([held], Spelling(is_own=is_own))
+    return any(path.startswith(folders) and os.path.exists(path) for path in paths)
+
+
+def _may_be_read_later(place: GlobalName, found: Reach) -> bool:
+    """Otherwise a temporary file is scratch space, where workers would get in each other's way."""
+    name = place[1].rpartition(".")[2]
+    is_named = any(name in uses_of(scope.code).names for scope in script_scopes(found))
+    return is_named or not found.names.isdisjoint(_LISTING)
+
+
+def _is_shared(drawn: object) -> bool:
+    """A library's object that cannot travel is a client or the like, which belongs to its process."""
+    return _is_data(drawn) or is_own(module_of(type(drawn))) or is_small_and_public(drawn)
 
 
 def sendable(changed: Mapping[GlobalName, object], meant: Container[GlobalName]) -> Globals:

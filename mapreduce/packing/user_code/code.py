@@ -53,9 +53,8 @@ from mapreduce.packing.user_code.user_frames import near_path
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_installed, is_users_module, source_file
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.local_files import absolute
-from mapreduce.system.optional_files import names_in
+from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.spelling import closest
-from mapreduce.system.warning_lines import warn
 
 JOB_MODULE = "__ringreduce_job__"
 _REMEDY = "to send a class or function of it, name that in the function that needs it, or move it to a module"
@@ -466,10 +465,21 @@ def unpack(code: Code) -> PlannedJob:
         replace_job(*code.sys_path)
     with executing_user_code(code.file or "the job"):
         job = opened(without_setup(code.job))
-    if _process.optimize != sys.flags.optimize and any(map(is_users_module, sys.modules.keys() - {MAIN})):
-        warn(
-            f"workers run Python at the optimization level {sys.flags.optimize}, and this program at "
-            f"{_process.optimize}, which decides whether `assert` runs: set PYTHONOPTIMIZE alike for both"
-        )
+    if _process.optimize != sys.flags.optimize:
+        _refuse_other_optimization()
     assert isinstance(job, PlannedJob)
     return job
+
+
+def _refuse_other_optimization() -> None:
+    """The script's own functions come compiled, but this process compiles the modules."""
+    for name in sorted(filter(is_users_module, sys.modules.keys() - {MAIN})):
+        file = getattr(sys.modules[name], "__file__", None) or ""
+        is_imported = sys.modules[name] is not _process.carried
+        if is_imported and re.search(
+            rb"(?:^|[:;])\s*assert\b|__debug__|__doc__", bytes_in(file), re.MULTILINE
+        ):
+            raise JobDefinitionError(
+                f"workers run Python at the optimization level {sys.flags.optimize}, and this program at "
+                f"{_process.optimize}, which changes what {name} does: set PYTHONOPTIMIZE alike for both"
+            )

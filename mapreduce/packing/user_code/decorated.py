@@ -1,7 +1,8 @@
 """Functions that functools has wrapped, where they have no name by which another process could find them.
 
 A function with `lru_cache` pickles as its name alone, and one with `singledispatch` does not pickle, as it
-holds weak references.  Both are made again there, from the functions that they wrap.  A cache begins empty.
+holds weak references.  Both are made again there, from the functions that they wrap.
+A cache begins empty, unless the program has changed its content (`state.cache_contents`).
 
 Shell: looks for names in the modules of this process.
 """
@@ -39,13 +40,18 @@ def wrapped_reduction(value: Any, main: str) -> tuple[Any, ...] | None:
     return _dispatching, (vars(value)["__wrapped__"], dict(registry))
 
 
+def table_of(cached: Any) -> dict[Any, Any]:
+    """Return the table of a `functools.lru_cache`. A bounded one has links for values."""
+    held = [item for item in gc.get_referents(cached) if item is not vars(cached)]
+    return next(item for item in reversed(held) if type(item) is dict)  # the links' results come before
+
+
 def held_by_cache(cached: Any) -> list[Any]:
     """Return the results that a `functools.lru_cache` holds, with some of its other parts."""
-    held = [item for item in gc.get_referents(cached) if item is not vars(cached)]
-    # The cache's own table is the last dict; a bounded one has its results in links, which come before.
-    table = next(item for item in reversed(held) if type(item) is dict)
+    table = table_of(cached)
     results = table.values() if cached.cache_info().maxsize is None else ()
-    return [item for item in (*held, *results) if item is not table]
+    held = (*gc.get_referents(cached), *results)
+    return [item for item in held if item is not table and item is not vars(cached)]
 
 
 def _cached(function: Callable[..., Any], parameters: dict[str, Any]) -> Any:

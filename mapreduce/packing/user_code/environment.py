@@ -26,7 +26,7 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any, NamedTuple
 
-from mapreduce.errors import JobDefinitionError, JobError, UsageError
+from mapreduce.errors import JobError, UsageError
 from mapreduce.needs import DEVICES_VARIABLE, OWN_DEVICES_VARIABLE
 from mapreduce.packing.user_code.held_sources import script_content
 from mapreduce.system.machine_variables import peers_own_paths, peers_own_variable
@@ -230,14 +230,9 @@ def of_file(path: str | None) -> Environment:
 
 @cache
 def _of_block(block: str) -> Environment:
-    """A block that cannot be followed only warns, since the job's imports may work without it."""
     from mapreduce.packing.user_code.package_locking import lock
 
-    try:
-        built = lock(block).built
-    except JobDefinitionError as error:
-        warn(f"{error}\nwarning: the block is ignored: the installed packages are used")
-        return Environment()
+    built = lock(block).built
     return Environment(block=block, packages=built.packages if built else "")
 
 

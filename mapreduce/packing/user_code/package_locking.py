@@ -117,14 +117,14 @@ def files_for(package: Installed, platform: str, others: list[str] | None, scrat
         return package.paths
     if not package.version or " " in package.release or '"dir_info"' in package.origin:
         raise EnvironmentFailed("it was built here from its source")
+    if package.digest != package.recorded_digest:
+        raise EnvironmentFailed("you have edited its files, and it is compiled for this platform")
     try:
         fetched = distributions.install(["--no-deps", f"{package.name}=={package.release}"], scratch, host)
     except EnvironmentFailed:
         if (is_copyable and is_built_here) or (runs and others is None):  # it has no wheels
             return package.paths
         raise
-    if is_own:
-        warn(f"peers of {platform} get {package.name} {package.release} from the index, not your own copy")
     needed = distributions.closure([Requirement(package.name)], [str(fetched)], host)
     has = (*ENGINE, *(others or ()))
     more = [str(one) for one in needed.missing if others and canonicalize_name(one.name) not in has]

@@ -23,7 +23,7 @@ from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.judge import OF_PATHS, Finding, Rules, Verdict, Weight, verdicts_on
+from mapreduce.tasks.noticing.judge import OF_PATHS, Finding, Rules, Verdict, verdicts_on
 from mapreduce.tasks.noticing.masked_paths import unmasked
 from mapreduce.tasks.noticing.notices import Notice, parsed
 from mapreduce.tasks.noticing.this_machine import (
@@ -41,6 +41,7 @@ _WITH_PATHS = (
     kinds.LOST,
 )
 _OF_SHARE = tuple(finding for finding in OF_PATHS if finding is not Finding.RESPELT)  # an option cures these
+_LACKS = (Finding.VARIABLE, Finding.MISSED, Finding.OTHER)
 
 # They get the notices too. In a detached script, this machine lacks the user's files as the tasks do.
 # So a listener returns the notices of what the user has, and has not sent.
@@ -50,7 +51,7 @@ _failures: ContextVar[list[Notice] | None] = ContextVar("failing_notices", defau
 
 
 def check(lines: Iterable[str], began_at_s: float = 0.0, *, is_guest: bool = False) -> None:
-    """As `tell`, but raise `ShareFailed` for the certain differences."""
+    """As `tell`, but raise `ShareFailed` for the differences."""
     with rule.refusing():
         tell(lines, began_at_s, is_guest=is_guest)
 
@@ -67,35 +68,37 @@ def tell(lines: Iterable[str], began_at_s: float = 0.0, *, is_guest: bool = Fals
     notices = _as_spelt_here(parsed(lines))
     notices += _missed_dotenv(notices)
     unsent = [notice for listener in listeners for notice in listener(notices)]
+    present = {notice.kind for notice in notices}
+    rules = Rules(rule.has_stand_in(), kinds.UNEDITED in present, is_guest=is_guest, began_at_s=began_at_s)
+    is_early = kinds.EARLY in present and rule.has_stand_in()
+    verdicts = [one for one in verdicts_on(notices, _machine, rules) if is_early or not one.is_guess]
+    if (failures := _failures.get()) is not None:
+        failures += [*unsent, *(one.notice for one in verdicts if one.finding in _LACKS)]
     for notice in notices:
         if notice.kind == kinds.URGENT:
             warn(notice.subject, kind=f"{kinds.URGENT} {notice.mark}")
-    present = {notice.kind for notice in notices}
-    rules = Rules(rule.has_stand_in(), kinds.UNEDITED in present, is_guest=is_guest, began_at_s=began_at_s)
-    verdicts = verdicts_on(notices, _machine, rules)
-    if (failures := _failures.get()) is not None:
-        failures += [*unsent, *(one.notice for one in verdicts if _is_lack(one))]
-    files = [verdict for verdict in verdicts if verdict.finding in _OF_SHARE]
-    others = [verdict for verdict in verdicts if verdict.finding not in _OF_SHARE]
-    own = [*_reported(notices), *(_difference_of(one) for one in others if one.weight > Weight.REMARK)]
+        elif notice.kind == kinds.ALL_VARIABLES and not is_early:
+            finding = f"{notice.subject} looks through all environment variables, and on {notice.host} these"
+            advice = "send those that it needs with --env NAME, or env=[NAME] in Python"
+            warn(f"{finding} are not yours: {advice}", kind=notice.kind)
     for text in _warnings(notices, PREVENTED):
         rule.report_prevented(Difference(text))
-    if kinds.EARLY in present and rule.has_stand_in():
-        _report_early(files, own)
-        return
-    for text in _warnings(notices, ""):
+    for text in () if is_early else _warnings(notices, ""):
         warn(text)
-    for remark in (_difference_of(one) for one in others if one.weight is Weight.REMARK):
-        warn(remark.text, kind=remark.kind)
-    for difference in own:
+    files = [verdict for verdict in verdicts if verdict.finding in _OF_SHARE]
+    found = [*_reported(notices), *(_difference_of(one) for one in verdicts if one not in files)]
+    if is_early:  # only the first few are shown
+        for difference in [_of_files(files), *found] if files else found:
+            rule.report_early(difference)
+        return
+    for difference in [*found, _of_files(files)] if files else found:
         rule.report(difference)
-    _tell_of_files(files)
 
 
 def advise_on(error: BaseException, lines: Iterable[str]) -> None:
     """Add to a failed job's error the options for all variables and files that its tasks have lacked.
 
-    Remarks count too, since any of them may be the cause: a library raises if it finds no key.
+    Guesses count too, since any of them may be the cause.
     """
     notices = _as_spelt_here(parsed(lines))
     verdicts = verdicts_on([*notices, *_missed_dotenv(notices)], _machine, Rules(rule.has_stand_in()))
@@ -111,10 +114,7 @@ def advise_on(error: BaseException, lines: Iterable[str]) -> None:
 
 @contextmanager
 def collecting_failures() -> Iterator[list[Notice]]:
-    """Collect the notices of variables and files for which this thread's `tell` fails the run.
-
-    Those of a library's variables are among them, although they only get a warning.
-    """
+    """Collect the notices of variables and files for which this thread's `tell` fails the run."""
     failures: list[Notice] = []
     token = _failures.set(failures)
     try:
@@ -128,62 +128,39 @@ def _missed_dotenv(notices: list[Notice]) -> list[Notice]:
     if all(notice.kind != kinds.NO_DOTENV for notice in notices):
         return []
     names = dotenv_names()
-    missed = [one for one in notices if (one.kind, one.mark) == (kinds.VARIABLE, "") and one.subject in names]
+    unset = (one for one in notices if one.kind in (kinds.VARIABLE, kinds.LIBRARY_VARIABLE) and not one.mark)
+    missed = [one for one in unset if one.subject in names]
     return [Notice(kinds.READ, dotenv_path(), "", one.host) for one in missed[:1]]
-
-
-def _is_lack(verdict: Verdict) -> bool:
-    if verdict.notice.kind == kinds.LIBRARY_VARIABLE:
-        return rule.has_stand_in()
-    lacks = (Finding.VARIABLE, Finding.MISSED, Finding.OTHER)
-    return verdict.weight is Weight.DIFFERENCE and verdict.finding in lacks
-
-
-def _report_early(files: list[Verdict], others: list[Difference]) -> None:
-    """Report the differences of an `EARLY` notice, that of files first. Remarks are left out."""
-    if weighty := [verdict for verdict in files if verdict.weight > Weight.REMARK]:
-        rule.report_early(_of_files(weighty))
-    for difference in others:
-        rule.report_early(difference)
 
 
 def own_differences(notices: list[Notice]) -> Iterator[Difference]:
     """Yield what the user's own code has met, apart from files."""
     yield from _reported(notices)
     for verdict in verdicts_on(notices, _machine, Rules()):
-        if verdict.finding not in OF_PATHS and verdict.weight > Weight.REMARK:
+        if verdict.finding not in OF_PATHS:
             yield _difference_of(verdict)
 
 
 def _difference_of(verdict: Verdict) -> Difference:
     """Put into words a verdict that `share` does not cure."""
     _, name, mark, host = verdict.notice
+    if_optional = f"if it is optional, add --env {quoted(f'peers:{name}')}"
     match verdict.finding:
         case Finding.VARIABLE:
-            difference = _of_variable(verdict.notice)
-        case Finding.ALL_VARIABLES:
-            difference = Difference(
-                f"{name} looks through all environment variables, and on {host} these are not yours",
-                "send those that it needs with --env NAME, or env=[NAME] in Python",
-                kind=kinds.ALL_VARIABLES,
-            )
+            return _of_variable(verdict.notice)
         case Finding.MODULE if mark == kinds.MISSING:
-            finding = f"tasks did not find the optional module {name} on {host}"
-            advice = "install it there, or import it by name in the job's code"
-            difference = Difference(finding, advice, kind=f"module {name}")
+            finding = f"tasks did not find the module {name} on {host}"
+            advice = f"install it there, or import it by name in the job's code; {if_optional}"
+            return Difference(finding, advice, kind=f"module {name}")
         case Finding.MODULE:
             finding = f"tasks found the optional module {name} on {host}, but it is missing here"
-            difference = Difference(finding, "install it here", kind=f"module {name}")
+            return Difference(finding, "install it here", kind=f"module {name}")
         case Finding.PROGRAM:
             finding = f"tasks need the program {name}, which this machine has and {host} lacks"
-            advice = "install it on the peers"
-            if verdict.weight is Weight.DIFFERENCE:
-                advice += "; if it is optional, start it only where shutil.which finds it"
-            difference = Difference(finding, advice, kind=f"program {name}")
+            return Difference(finding, f"install it on the peers; {if_optional}", kind=f"program {name}")
         case _:
             finding = f"{_who()} need {both_spellings(verdict)}"
-            difference = Difference(finding, "spell it as its folder does", kind="other spelling")
-    return difference._replace(may_be_harmless=verdict.weight < Weight.DIFFERENCE)
+            return Difference(finding, "spell it as its folder does", kind="other spelling")
 
 
 def both_spellings(verdict: Verdict) -> str:
@@ -250,33 +227,14 @@ def _of_variable(notice: Notice) -> Difference:
         advice = f"if each peer has its own, add --env peers:{name}; else choose one with --env {name}=…"
         return Difference(finding, advice, kind=f"variable {name}")
     there = "has another value" if notice.mark else "is not set"
-    if_meant = f" (if that is meant, add --env peers:{name})" if notice.mark else ""
+    may_be_meant = notice.mark or notice.kind == kinds.LIBRARY_VARIABLE
+    if_meant = f" (if that is meant, add --env peers:{name})" if may_be_meant else ""
     return Difference(
         f"tasks read the variable {name}, which {there} on {notice.host}{if_meant}",
         f"send yours with --env {name}, or env=[{name!r}] in Python",
         Options(env=(name,)),
         kind=f"variable {name}",
     )
-
-
-def _tell_of_files(verdicts: list[Verdict]) -> None:
-    """Tell each path once, with its greatest weight."""
-    weights = {one.notice.subject: one.weight for one in sorted(verdicts, key=lambda one: one.weight)}
-    certain, doubts, remarks = (
-        [verdict for verdict in verdicts if verdict.weight == weights[verdict.notice.subject] == weight]
-        for weight in (Weight.DIFFERENCE, Weight.DOUBT, Weight.REMARK)
-    )
-    if certain:
-        rule.report(_of_files(certain))
-    if doubts:
-        doubt = _of_files(doubts)
-        rule.report(doubt._replace(advice=f"if that matters, {doubt.advice}", may_be_harmless=True))
-    in_project = [verdict for verdict in remarks if _machine.is_in_project(verdict.notice.subject)]
-    outside = [verdict for verdict in remarks if verdict not in in_project]
-    for group, kind in ((in_project, "files of the project"), (outside, "files elsewhere")):
-        if group:
-            advice = of_missed_paths(_paths(group), "", _written(group)).advice
-            warn(f"{_findings(group)}. If that matters, {advice}", kind=kind)
 
 
 def _of_files(verdicts: list[Verdict]) -> Difference:

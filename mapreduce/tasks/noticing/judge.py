@@ -1,20 +1,16 @@
-"""Decides whether a notice shows a difference from the user's machine, and how much that weighs.
+"""Decides whether a notice shows a difference from the user's machine.
 
 A *notice* states something that user code has met on another machine, such as a missing file (`notices`).
 
 Theory
 ------
-==============  ======================================================================================
-weight          the code has met
-==============  ======================================================================================
-`DIFFERENCE`    what changes a result, as far as anyone can tell
-`DOUBT`         what a right program may meet too: it seems written for both cases, or this is a guess
-`REMARK`        what a library uses for itself, or what may be meant to differ between machines
-==============  ======================================================================================
+Code that is seen to miss what the user has, or to leave a file on its peer, fails the run; see
+`mapreduce.system.difference_rule`. That holds inside and outside the project, and for every entrance. What is
+meant to be each peer's own is declared with `peers:`, and gives no notice. What a library uses for itself,
+and an equal copy, is no difference.
 
-The user's data weighs the same inside and outside the project. A path that is meant to be each peer's own is
-declared with `peers:PATH`, and gives no notice.
-`mapreduce.system.difference_rule` says what becomes of each weight.
+Some verdicts are *guesses*, such as a path that a call only mentions. A guess neither fails a run nor warns.
+It keeps a pool that has not begun at home, and completes the advice of a job that has failed anyway.
 
 The judge touches nothing: it asks a `Machine`.
 """
@@ -22,25 +18,17 @@ The judge touches nothing: it asks a `Machine`.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from enum import Enum, IntEnum, auto
+from enum import Enum, auto
 from posixpath import basename, dirname, isabs, normpath
 from typing import NamedTuple, Protocol
 
-from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.system.machine_variables import describes_machine
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice
 
 _REPOSITORIES = (".git", ".hg")  # tools seek these only to find the project's top
 _OF_MACHINES = ("/var/cache/", "/var/log/", "/var/folders/", "/private/var/folders/")
 _MASKED = "***"  # it stands for a sent variable's value that `masked_paths` could not restore
-
-
-class Weight(IntEnum):
-    """See the module's table."""
-
-    REMARK = auto()
-    DOUBT = auto()
-    DIFFERENCE = auto()
 
 
 class Finding(Enum):
@@ -54,21 +42,17 @@ class Finding(Enum):
     RETURNED = auto()  # a result names such a file
     UNREACHED = auto()  # its host cannot show a shared path
     VARIABLE = auto()
-    ALL_VARIABLES = auto()
     MODULE = auto()
     PROGRAM = auto()
-    OVERFLOW = auto()  # it has used more than was noted
 
 
 OF_PATHS = (Finding.MISSED, Finding.RESPELT, Finding.OTHER, Finding.LEFT, Finding.RETURNED)
 # These need no comparison: a detached script's plan has told its host what the user has.
 _SETTLED = {
-    kinds.LEFT_BEHIND: (Finding.MISSED, Weight.DIFFERENCE),
-    kinds.EXCLUDED: (Finding.EXCLUDED, Weight.DIFFERENCE),
-    kinds.LISTED: (Finding.OTHER, Weight.DIFFERENCE),
-    kinds.UNREACHED: (Finding.UNREACHED, Weight.DIFFERENCE),
-    kinds.OVERFLOW: (Finding.OVERFLOW, Weight.REMARK),
-    kinds.ALL_VARIABLES: (Finding.ALL_VARIABLES, Weight.REMARK),
+    kinds.LEFT_BEHIND: Finding.MISSED,
+    kinds.EXCLUDED: Finding.EXCLUDED,
+    kinds.LISTED: Finding.OTHER,
+    kinds.UNREACHED: Finding.UNREACHED,
 }
 
 
@@ -77,7 +61,7 @@ class Verdict(NamedTuple):
 
     notice: Notice
     finding: Finding
-    weight: Weight
+    is_guess: bool = False
     spelling: str = ""
 
 
@@ -135,108 +119,89 @@ def verdicts_on(notices: Iterable[Notice], machine: Machine, rules: Rules) -> li
 def verdict_on(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     """Return None if this machine has the same, or the notice is of no kind that is compared."""
     if notice.kind in _SETTLED:
-        return Verdict(notice, *_SETTLED[notice.kind])
+        return Verdict(notice, _SETTLED[notice.kind])
     judge = _JUDGES.get(notice.kind)
     verdict = None if judge is None else judge(notice, machine, rules)
-    if verdict is None:
+    if verdict is None or _is_harmless(verdict, machine, rules):
         return None
-    if verdict.finding in (Finding.MISSED, Finding.LEFT) and machine.is_excluded(notice.subject):
-        return None
-    return verdict._replace(weight=Weight.REMARK) if _is_tolerated(verdict, machine, rules) else verdict
+    if verdict.finding in OF_PATHS and not rules.has_stand_in and _may_be_machines_own(notice, machine):
+        return verdict._replace(is_guess=True)
+    return verdict
 
 
-def _is_tolerated(verdict: Verdict, machine: Machine, rules: Rules) -> bool:
-    notice = verdict.notice
-    is_lack = verdict.finding is not Finding.OTHER and not (
-        verdict.finding is Finding.VARIABLE and notice.mark
-    )
-    if rules.is_guest and not is_lack:
+def _is_harmless(verdict: Verdict, machine: Machine, rules: Rules) -> bool:
+    notice, path = verdict.notice, verdict.notice.subject
+    is_other = verdict.finding is Finding.OTHER
+    if rules.is_guest and (is_other or (verdict.finding is Finding.VARIABLE and notice.mark)):
         return True
     if verdict.finding not in OF_PATHS:
         return False
+    if is_other:  # a peer that was started by hand may have a copy of the project
+        is_equal = _part(notice, 2) == machine.content_mark(path) != ""
+        return is_equal and not (rules.has_stand_in and machine.is_in_project(path))
+    is_excluded = verdict.finding in (Finding.MISSED, Finding.LEFT) and machine.is_excluded(path)
+    return is_excluded or basename(path) in _REPOSITORIES
+
+
+def _may_be_machines_own(notice: Notice, machine: Machine) -> bool:
     path = notice.subject
-    if basename(path) in _REPOSITORIES:
-        return True
-    if rules.has_stand_in:
-        return False
-    if path.startswith(_MASKED):  # it may be absolute, and this machine's very file
-        return True
-    if isabs(path) and (machine.is_of_system(path) or machine.is_hidden_in_home(path)):
-        return True
-    if _is_of_machine(notice, machine):
-        return True
-    # A peer that was started by hand may have a copy of the project.
-    return verdict.finding is Finding.OTHER and _part(notice, 2) == machine.content_mark(path) != ""
+    is_of_system = isabs(path) and (machine.is_of_system(path) or machine.is_hidden_in_home(path))
+    # A masked path may be absolute, and this machine's very file.
+    return is_of_system or path.startswith(_MASKED) or _is_of_machine(notice, machine)
 
 
-def _of_variable(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
+def _of_variable(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     name = notice.subject
     own = machine.variable_mark(name)
-    if own == notice.mark:
+    if notice.mark in (own, machine.variable_mark_in_forks(name)):
         return None
     if not own and notice.kind != kinds.VARIABLE:  # a library's own business, or only calls load the default
         return None
-    is_of_login = is_exempt(name, Exempt.LIBRARY_WARNING)
-    is_peers_own = not own and (is_of_login or name.endswith("_THREADS"))
-    if notice.kind == kinds.LIBRARY_VARIABLE or is_peers_own:
-        return Verdict(notice, Finding.VARIABLE, Weight.REMARK)
-    is_as_in_forks = machine.variable_mark_in_forks(name) == notice.mark
-    may_be_harmless = is_of_login or is_as_in_forks or (rules.is_detached and not own)
-    return Verdict(notice, Finding.VARIABLE, Weight.DOUBT if may_be_harmless else Weight.DIFFERENCE)
+    if (not own or notice.kind == kinds.LIBRARY_VARIABLE) and describes_machine(name):
+        return None
+    return Verdict(notice, Finding.VARIABLE)
 
 
 def _of_module(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     is_there = notice.mark != kinds.MISSING
     is_same = is_there == machine.has_module(notice.subject)
-    return None if is_same else Verdict(notice, Finding.MODULE, Weight.DOUBT)
+    return None if is_same else Verdict(notice, Finding.MODULE, is_guess=is_there)
 
 
 def _of_program(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
-    if not machine.has_program(notice.subject):
-        return None
-    if notice.kind == kinds.LIBRARY_PROGRAM:
-        return Verdict(notice, Finding.PROGRAM, Weight.REMARK)
-    return Verdict(
-        notice, Finding.PROGRAM, Weight.DOUBT if notice.mark == kinds.SOUGHT else Weight.DIFFERENCE
-    )
+    return Verdict(notice, Finding.PROGRAM) if machine.has_program(notice.subject) else None
 
 
 def _of_reading(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     path = notice.subject
-    if "__pycache__" in path or not _is_unseen(notice, machine, rules):
+    if "__pycache__" in path or machine.is_in_cache(path) or not _is_unseen(notice, machine, rules):
         return None
-    if machine.is_in_project(path):
-        weight = Weight.DIFFERENCE
-    elif _is_found(notice):
-        weight = Weight.REMARK
-    elif not isabs(path):
-        weight = Weight.DIFFERENCE
-    elif machine.is_in_cache(path):
-        weight = Weight.REMARK
-    else:  # the code may only ask what its machine has installed
-        weight = Weight.DIFFERENCE if _is_data(path, machine) else Weight.DOUBT
-    return Verdict(notice, Finding.OTHER if _is_found(notice) else Finding.MISSED, weight)
+    is_users = machine.is_in_project(path) or not isabs(path) or _is_data(path, machine)
+    if not _is_found(notice):  # otherwise the code may only ask what its machine has installed
+        return Verdict(notice, Finding.MISSED, is_guess=not is_users)
+    # On a disk that both machines share, a file may have changed since the task has read it.
+    is_other = is_users and (machine.is_in_project(path) or _is_older(path, machine, rules))
+    return Verdict(notice, Finding.OTHER) if is_other else None
 
 
 def _of_packages_reading(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     """A package tries many paths, so only the user's data counts."""
     path = notice.subject
-    if basename(path) in _REPOSITORIES or not (
-        _is_unseen(notice, machine, rules) and _is_data(path, machine)
-    ):
+    if not (_is_unseen(notice, machine, rules) and _is_data(path, machine)):
         return None
-    # It may only prepare a folder for its own state.
-    may_be_harmless = _is_hidden(path) and machine.is_folder(path) and not machine.is_in_project(path)
-    weight = Weight.DOUBT if may_be_harmless or rules.is_detached else Weight.DIFFERENCE
-    if not rules.is_unedited:  # the package is a library of the user's program
-        weight = Weight.REMARK
-    return Verdict(notice, Finding.OTHER if _is_found(notice) else Finding.MISSED, weight)
+    is_hidden = _is_hidden(path) and not machine.is_in_project(path)
+    may_be_own_state = is_hidden and (machine.is_folder(path) or rules.is_detached)
+    is_library = not rules.is_unedited  # of the user's program, rather than the program itself
+    if is_library and rules.has_stand_in:
+        return None
+    finding = Finding.OTHER if _is_found(notice) else Finding.MISSED
+    return Verdict(notice, finding, is_guess=may_be_own_state or is_library)
 
 
 def _of_possible_key(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     path = notice.subject
     if machine.is_key_file(path) and machine.is_users_data(path) and _is_unseen(notice, machine, rules):
-        return Verdict(notice, Finding.MISSED, Weight.DIFFERENCE)
+        return Verdict(notice, Finding.MISSED)
     return None
 
 
@@ -254,45 +219,44 @@ def _of_glob(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     mark, _, selection = notice.mark.partition("@")
     if machine.listing_mark(notice.subject, selection) in (mark, ""):
         return None
-    is_certain = machine.is_in_project(notice.subject)
-    return Verdict(notice, Finding.OTHER, Weight.DIFFERENCE if is_certain else Weight.REMARK)
+    is_users = machine.is_in_project(notice.subject) or _is_data(notice.subject, machine)
+    return Verdict(notice, Finding.OTHER) if is_users else None
 
 
 def _of_spelling(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     spelling = machine.spelling_on_disk(notice.subject)
-    return Verdict(notice, Finding.RESPELT, Weight.DIFFERENCE, spelling) if spelling else None
+    return Verdict(notice, Finding.RESPELT, spelling=spelling) if spelling else None
 
 
 def _of_naming(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     """Judge a path in a command line, or in the values of a call."""
     path = notice.subject
-    weight = Weight.DOUBT if notice.kind == kinds.MENTIONED else Weight.DIFFERENCE
+    is_guess = notice.kind == kinds.MENTIONED
     if _is_found(notice):  # the program has written it
         is_lost = not _is_here(notice, machine) and _is_output(notice, machine, rules)
-        return Verdict(notice, Finding.LEFT, weight) if is_lost else None
+        return Verdict(notice, Finding.LEFT, is_guess) if is_lost else None
     is_missed = _is_unseen(notice, machine, rules) and machine.is_users_data(path)
     lacks_folder = notice.mark == kinds.NO_FOLDER and machine.is_users_data(dirname(path.rstrip("/")))
-    return Verdict(notice, Finding.MISSED, weight) if is_missed or lacks_folder else None
+    return Verdict(notice, Finding.MISSED, is_guess) if is_missed or lacks_folder else None
 
 
 def _of_writing(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     if _is_here(notice, machine):
         return None
     if notice.kind == kinds.RETURNED:
-        return Verdict(notice, Finding.RETURNED, Weight.DIFFERENCE)
-    is_lost = _is_wanted_here(notice, machine, rules)
-    return Verdict(notice, Finding.LEFT, Weight.DIFFERENCE if is_lost else Weight.REMARK)
+        return Verdict(notice, Finding.RETURNED)
+    return Verdict(notice, Finding.LEFT) if _is_wanted_here(notice, machine, rules) else None
 
 
 def _of_loss(notice: Notice, machine: Machine, rules: Rules) -> Verdict | None:
     is_lost = not machine.file_mark(notice.subject) and _is_wanted_here(notice, machine, rules)
-    return Verdict(notice, Finding.LEFT, Weight.DIFFERENCE) if is_lost else None
+    return Verdict(notice, Finding.LEFT) if is_lost else None
 
 
 _JUDGES = {
     **dict.fromkeys((kinds.VARIABLE, kinds.LIBRARY_VARIABLE, kinds.DEFAULT), _of_variable),
     kinds.MODULE: _of_module,
-    **dict.fromkeys((kinds.PROGRAM, kinds.LIBRARY_PROGRAM), _of_program),
+    kinds.PROGRAM: _of_program,
     kinds.READ: _of_reading,
     kinds.PACKAGE_READ: _of_packages_reading,
     kinds.MAYBE_KEY: _of_possible_key,
@@ -366,8 +330,13 @@ def _is_unseen(notice: Notice, machine: Machine, rules: Rules) -> bool:
     here = machine.file_mark(notice.subject)
     if not here or _is_here(notice, machine) or machine.is_made_by_peers(notice.subject):
         return False
-    is_older = not rules.began_at_s or int(here.partition(":")[2]) < rules.began_at_s * 1e9
-    return is_older or _is_found(notice)
+    return _is_found(notice) or _is_older(notice.subject, machine, rules)
+
+
+def _is_older(path: str, machine: Machine, rules: Rules) -> bool:
+    return (
+        not rules.began_at_s or int(machine.file_mark(path).partition(":")[2] or 0) < rules.began_at_s * 1e9
+    )
 
 
 def _inode(mark: str) -> str:

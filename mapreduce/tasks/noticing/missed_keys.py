@@ -2,7 +2,8 @@
 
 Code often takes a missing file of settings for an empty one, as `load_dotenv` does. So the error is no
 `OSError`, which such code would catch. If it catches all errors, a notice fails the run, and a launched
-script fails at its exit.
+script fails at its exit. Such a script's list also has the other files and the variables that it names, and
+which were not sent.
 
 Shell: reads the job's list of these files.
 """
@@ -32,6 +33,7 @@ class MissedKeys:
         self.sought: set[str] = set()
         self._shown: dict[str, str] = {}  # the user's path of each, by its real paths here
         self._names: set[str] = set()
+        self._remedies: dict[str, str] = {}  # of all but key files
 
     def begin_job(self, code: str, copies: Sequence[str] = ()) -> None:
         """Read the list in the directory of a job's files. Those may also be in the folders `copies`."""
@@ -39,7 +41,9 @@ class MissedKeys:
         self._shown = {}
         self.sought = set()
         with hooks.unheard():
-            for name, shown in json.loads(bytes_in(os.path.join(code, HELD_BACK_FILE)) or b"{}").items():
+            listed = json.loads(bytes_in(os.path.join(code, HELD_BACK_FILE)) or b"{}")
+            self._remedies = dict(listed.values())
+            for name, (shown, _) in listed.items():
                 if name.endswith(".py"):  # its import fails, and tracebacks seek sources
                     continue
                 path = os.path.join(code, name)
@@ -78,35 +82,45 @@ class MissedKeys:
             if parent == folder and listings.selects(selection, name, False) and not os.path.exists(place):
                 self._refuse(shown)
 
+    def on_variable(self, name: object, *_: object) -> None:
+        """Raise `InputError` if a launched script misses one of its user's variables."""
+        if f"${name}" in self._remedies:
+            with hooks.unheard():
+                is_missing = name not in os.environ
+            if is_missing:
+                self._refuse(f"${name}")
+
     def _refuse(self, shown: str) -> None:
         """Raise `InputError`, unless the engine itself has sought the file."""
         if hooks.asker()[0] not in (frame_owners.USER, frame_owners.LIBRARY):
             return
         self.sought.add(shown)
-        raise InputError(_refusal(shown)) from None
+        raise InputError(self.refusal(shown)) from None
 
+    def refusal(self, shown: str) -> str:
+        """Return the error for something that was sought."""
+        from mapreduce.system.sharing.paths import how_to_share
 
-def _refusal(shown: str) -> str:
-    from mapreduce.system.sharing.paths import how_to_share
-
-    return (
-        f"{shown} was not sent, because it looks like a key file; to send it, {how_to_share([shown])}; "
-        "for a Job, name it in RINGREDUCE_SHARE"
-    )
+        if remedy := self._remedies.get(shown):
+            return f"{shown} was not sent; {remedy}"
+        return (
+            f"{shown} was not sent, because it looks like a key file; to send it, {how_to_share([shown])}; "
+            "for a Job, name it in RINGREDUCE_SHARE"
+        )
 
 
 def _fail_at_exit(keys: MissedKeys) -> None:
     """The script may have caught the error."""
     if keys.sought:
-        print(_refusal(min(keys.sought)), file=sys.stderr, flush=True)
+        print(keys.refusal(min(keys.sought)), file=sys.stderr, flush=True)
         os._exit(1)
 
 
 def guard_script(code: str) -> None:
-    """From now on, fail a launched script that seeks a key file which the directory `code` lists."""
+    """From now on, fail a launched script that seeks something which the directory `code` lists."""
     keys = MissedKeys()
     keys.begin_job(code, sys.path)
     atexit.register(_fail_at_exit, keys)
     # Only wrapped functions tell their misses.
     wrapped = {f"wrapped {name}": lambda *_: None for name in ("io.open", "os.open", "os.stat", "os.access")}
-    _listening.enter_context(hooks.listening(wrapped | keys.handlers()))
+    _listening.enter_context(hooks.listening(wrapped | keys.handlers() | {"variable": keys.on_variable}))

@@ -36,7 +36,6 @@ GIVEN: Final = "given"  # a missing path in the arguments or globals of a call
 MENTIONED: Final = "mentioned"  # as `GIVEN`, but nothing suggests that the call opens it
 RETURNED: Final = "returned"  # a temporary file that a call's result names
 PROGRAM: Final = "program"  # one that is missing
-LIBRARY_PROGRAM: Final = "library program"
 PROJECT: Final = "project"  # where relative paths start, if not in the current directory
 UNEDITED: Final = "unedited"  # the calls are those of a program that was written for one machine
 EARLY: Final = "early"  # the process has only prepared for calls
@@ -60,7 +59,7 @@ QUOTAS: Final = {
         (VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED, MAYBE_KEY, SHARED_GLOB), 64
     ),
     **dict.fromkeys((WARNING, MODULE, GLOBBED, RESPELT, MAYBE_RESPELT), 16),
-    **dict.fromkeys((URGENT, WROTE, LOST, RETURNED, PROGRAM, LIBRARY_PROGRAM, LEFT_BEHIND), 8),
+    **dict.fromkeys((URGENT, WROTE, LOST, RETURNED, PROGRAM, LEFT_BEHIND), 8),
     **dict.fromkeys((ALL_VARIABLES, NO_DOTENV, PROJECT, UNEDITED, EARLY), 1),
 }
 MAX_LINE_CHARS = 1_000

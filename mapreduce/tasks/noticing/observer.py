@@ -24,19 +24,16 @@ from collections.abc import Callable, Container
 from enum import Enum, auto
 from functools import partial
 from types import FrameType
-from typing import TYPE_CHECKING, NamedTuple, Protocol
+from typing import NamedTuple, Protocol
 
 from mapreduce.packing.user_code.whose_code import places_of
 from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.tasks.noticing import frame_owners, hooks, listings, notices
 from mapreduce.tasks.noticing.declared_variables import declared_variables
+from mapreduce.tasks.noticing.started_programs import Start, handlers_for, is_on_path
 from mapreduce.tasks.noticing.this_machine import value_mark
 from mapreduce.tasks.noticing.working_paths import shared_name_of_open
-
-if TYPE_CHECKING:
-    from mapreduce.tasks.noticing.started_programs import Start
-
 
 NO_FILES = ("/dev/", "/proc/", "/sys/", "/run/")
 _IMPORTERS = frozenset({"__import__", "find_spec", "import_module", "importlib"})
@@ -139,7 +136,6 @@ class Observer:
 
     def handlers(self) -> dict[str, Callable[..., None]]:
         """Return the table of probes, for `hooks.listening`."""
-        from mapreduce.tasks.noticing.started_programs import handlers_for  # local workers start sooner
 
         def each(names: str, handler: Callable[..., None]) -> dict[str, Callable[..., None]]:
             return {f"wrapped os.{name}": handler for name in names.split()}
@@ -267,10 +263,8 @@ class Observer:
         if not self._counts(asker) or asker.called.startswith("multiprocess"):
             return
         is_direct = self._is_program_itself(asker)
-        for program in start.missing_programs():  # it may have been sought before
-            self._scope.keep(
-                notices.PROGRAM if is_direct else notices.LIBRARY_PROGRAM, program, replaces=True
-            )
+        for program in start.missing_programs() if is_direct else ():  # it may have been sought before
+            self._scope.keep(notices.PROGRAM, program, replaces=True)
         if asker.whose is not Whose.PACKAGE or self.is_strict_with_packages or self._hears_unknown:
             for path in start.paths():
                 self._scope.name(path)
@@ -279,12 +273,12 @@ class Observer:
 
     def _note_shell_variables(self, start: Start, whose: Whose) -> None:
         # A detached script cannot fall back to check, so a guess must not fail it. A command with variables
-        # of its own would probably lack these on the user's machine too, and one with a default is written
-        # for both cases.
-        needed = [] if start.has_own_variables() else start.read_variables(only_needed=True)
+        # of its own would probably lack these on the user's machine too.
+        if self._hears_unknown and start.has_own_variables():
+            return
         for name in start.read_variables():
             if name not in self._set_variables:
-                self._note_variable(name, whose, is_direct=name in needed or not self._hears_unknown)
+                self._note_variable(name, whose, is_direct=True)
 
     def _on_open(self, path: object = None, mode: object = "r", *_: object) -> None:
         self._on_opening(path, writes=not set(str(mode)) <= set("rbt"))
@@ -315,13 +309,12 @@ class Observer:
 
     def _on_miss(self, *given: object) -> None:
         for path in filter(None, map(_text_of, given)):
-            self._scope.miss(path)
+            if not self._is_sought_dotenv(path):
+                self._scope.miss(path)
 
     def _on_path(self, access: Access, given: object = os.curdir, *_: object) -> None:
         path = _text_of(given)
-        if path.endswith(os.sep + notices.DOTENV):
-            self._note_dotenv(path)
-        if not path or not self._scope.may_differ(path, access):
+        if not path or self._is_sought_dotenv(path) or not self._scope.may_differ(path, access):
             return
         whose, kind, called, frame = self._asker()
         if kind == frame_owners.ENGINE or (kind == frame_owners.DESCRIBING and access is not Access.WRITE):
@@ -329,7 +322,11 @@ class Observer:
         if called == "pkgutil" and (frame is None or not _imports_by_name(frame)):
             return  # it only asks which modules there are
         if called == "shutil" and os.path.dirname(path) in os.get_exec_path() and access is not Access.WRITE:
-            self._note_sought_program(os.path.basename(path))
+            is_program_itself = self._is_program_itself(_Asker(whose, kind, called, frame))
+            if is_program_itself and not is_on_path(
+                name := os.path.basename(path)
+            ):  # `which` tries each folder
+                self._scope.keep(notices.PROGRAM, name, notices.SOUGHT)
             return
         by_library = kind == frame_owners.LIBRARY
         use = PathUse(
@@ -343,20 +340,21 @@ class Observer:
         )
         self._scope.use(use)
 
-    def _note_dotenv(self, path: str) -> None:
-        """`load_dotenv()` searches above its caller's file, and on a peer that is not the user's project."""
-        if os.path.lexists(path) or os.path.lexists(notices.DOTENV):  # the latter is shared
-            return
+    def _is_sought_dotenv(self, path: str) -> bool:
+        """Note a vain search by `load_dotenv()`, and return whether it may go without the project's file.
+
+        A variable that is then missed fails the run by name. But nobody has the names of a detached script.
+        """
+        is_missing = os.path.basename(path) == notices.DOTENV and not os.path.lexists(path)
+        if not is_missing or os.path.lexists(notices.DOTENV):  # the latter is shared
+            return False
         asker = self._asker()
-        if self._counts(asker) and asker.called.startswith("dotenv"):
-            self._scope.keep(notices.NO_DOTENV, notices.DOTENV)
-
-    def _note_sought_program(self, name: str) -> None:
-        """`shutil.which` tries each folder of the search path, and machines have their programs in others."""
-        from mapreduce.tasks.noticing.started_programs import is_on_path
-
-        if not is_on_path(name):
-            self._scope.keep(notices.PROGRAM, name, notices.SOUGHT)
+        if not (self._counts(asker) and asker.called.startswith("dotenv")):
+            return False
+        self._scope.keep(notices.NO_DOTENV, notices.DOTENV)
+        sets_variables = asker.frame is not None and "dotenv_values" not in asker.frame.f_code.co_names
+        is_of_project = os.path.realpath(path) == os.path.realpath(notices.DOTENV)
+        return sets_variables and is_of_project and not self._hears_unknown
 
 
 def _text_of(path: object) -> str:

@@ -16,14 +16,14 @@ from pathlib import PurePosixPath
 from posixpath import curdir, isabs, normpath, sep
 
 from mapreduce.errors import REPORTED
-from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.system.machine_variables import describes_machine
 from mapreduce.system.masks import MASK
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.shell_words import line_of
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.notices import Notice, parsed
 
-_OF_VARIABLES = (kinds.VARIABLE, kinds.DEFAULT)
+_OF_VARIABLES = (kinds.VARIABLE, kinds.LIBRARY_VARIABLE, kinds.DEFAULT)
 HOME = "~"
 
 
@@ -67,7 +67,7 @@ def _flags(flag: str, values: Iterable[str]) -> str:
 def _may_differ(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
     path = _as_known(PurePosixPath(normpath(notice.subject)), known)
     match notice.kind:
-        case kinds.VARIABLE | kinds.DEFAULT:
+        case kinds.VARIABLE | kinds.LIBRARY_VARIABLE | kinds.DEFAULT:
             return _may_have_other_value(notice, known, lacks_dotenv=lacks_dotenv)
         case kinds.READ | kinds.NAMED | kinds.GIVEN | kinds.MAYBE_KEY | kinds.GLOBBED:
             found = notice.mark.partition("@")[0]
@@ -80,18 +80,19 @@ def _may_differ(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
             is_wanted = not path.is_absolute() and path.parts[:1] != (HOME,)
             return is_wanted and not _is_excluded(path, known) and not _was_at_home(notice, known)
         case kinds.PROGRAM:
-            return notice.mark != kinds.SOUGHT
+            return notice.mark != kinds.SOUGHT  # the submitter may lack it too
     return notice.kind == kinds.LEFT_BEHIND or (notice.kind, notice.mark) == (kinds.WARNING, REPORTED)
 
 
 def _may_have_other_value(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
     name = notice.subject
+    if notice.kind == kinds.LIBRARY_VARIABLE and describes_machine(name):
+        return False
     if digest(f"${name}") in known:
         return digest(f"${name}={notice.mark}") not in known
     if not notice.mark:
         return lacks_dotenv and digest(f"dotenv ${name}") in known
-    is_peers_own = is_exempt(name, Exempt.LIBRARY_WARNING) or name.endswith("_THREADS")
-    return notice.kind == kinds.VARIABLE and not is_peers_own
+    return notice.kind == kinds.VARIABLE and not describes_machine(name)
 
 
 def _as_known(path: PurePosixPath, known: bytes) -> PurePosixPath:
@@ -106,6 +107,8 @@ def _as_known(path: PurePosixPath, known: bytes) -> PurePosixPath:
 def _may_have(path: PurePosixPath, notice: Notice, known: bytes) -> bool:
     """The nearest folder decides. Elsewhere than in the project, what a peer has found is its own."""
     is_elsewhere = path.is_absolute()
+    if path.parts[:1] == (HOME,) and notice.kind == kinds.READ and notice.mark.partition("@")[0]:
+        return False
     if not path.parts or digest(str(path)) in known:
         return not is_elsewhere or notice.mark.startswith("@")
     for folder in path.parents:

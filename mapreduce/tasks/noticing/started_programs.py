@@ -46,9 +46,9 @@ class Start(NamedTuple):
         plain = (name for name in names if re.fullmatch(r"[\w.+-]+", name) and name not in _BUILT_IN)
         return [name for name in plain if not is_on_path(name, self.variables)]
 
-    def read_variables(self, *, only_needed: bool = False) -> list[str]:
+    def read_variables(self) -> list[str]:
         """Return the variables of this process that a shell's text reads; see `variables_in`."""
-        names = variables_in(self.words, only_needed=only_needed)
+        names = variables_in(self.words)
         return [name for name in names if name not in (self.variables or ())]
 
     def has_own_variables(self) -> bool:

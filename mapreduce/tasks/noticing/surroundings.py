@@ -49,10 +49,7 @@ _QUOTED = re.compile(r"""['"]([^'"]+)['"]""")
 # Compiled code often raises a plain `OSError` without a number. So do clients of servers, in other words.
 _OF_MISS = r"(?i)no such|not found|exist|\b(?:open|load|read|find|file)"
 _OF_VARIABLES = (notices.VARIABLE, notices.LIBRARY_VARIABLE, notices.DEFAULT)
-_OF_NO_FILES = (
-    *(notices.ALL_VARIABLES, notices.NO_DOTENV, notices.MODULE),
-    *(notices.PROGRAM, notices.LIBRARY_PROGRAM),
-)
+_OF_NO_FILES = (notices.ALL_VARIABLES, notices.NO_DOTENV, notices.MODULE, notices.PROGRAM)
 _OF_ARGUMENTS = (notices.GIVEN, notices.MENTIONED)
 
 _warnings: dict[str, str] = {}  # with the mark of each
@@ -147,7 +144,10 @@ def take_notices(work_dir: str) -> list[str]:
         host = host_name()
         found += _of_variables(scope, host)
         for kind in _OF_NO_FILES:
-            found += [Notice(kind, name, mark, host) for name, mark in list(scope.seen[kind].items())]
+            seen = list(scope.seen[kind].items())
+            found += [
+                Notice(kind, name, mark, host) for name, mark in seen if not is_peers_own(name, os.environ)
+            ]
         of_files = [
             *_readings(scope, notices.READ, work_dir, host),
             *_readings(scope, notices.PACKAGE_READ, work_dir, host),
@@ -191,7 +191,7 @@ def _note_unobserved_writes(scope: WorkerScope) -> None:
         names = scope.new_names()
     for name in names:
         observed = (os.path.normpath(path).partition(os.sep)[0] for path in scope.seen[notices.WROTE])
-        if name not in observed and not scope.is_peers_own(os.path.join(scope.path, name)):
+        if name not in observed and os.path.join(scope.path, name) not in scope.peers_own:
             scope.keep(notices.WROTE, notices.UNKNOWN_WRITER + name)
 
 

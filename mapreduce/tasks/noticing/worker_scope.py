@@ -2,10 +2,11 @@
 
 Theory
 ------
-An absolute path often names a location that every machine has. It counts in three cases:
+An absolute path often names a location that every machine has. It counts in four cases:
 
 - The program itself did not find it. Or a library did not, and the path is in the submitter's project or in
   an argument that the program has given to the library.
+- The program reads a file there that may be the user's data, and so may be another copy.
 - It is written, unless a library writes it in a hidden folder, or in a cache among the temporary files.
 - The code lists the folder of the job's files, to which `__file__` leads. That folder lacks the rest of the
   project. Paths near it are reported relative to each package, whose original path the submitter knows.
@@ -28,15 +29,14 @@ from contextlib import suppress
 
 from mapreduce.packing.user_code.whose_code import is_installed, is_users_file
 from mapreduce.system.key_files import KEY_ENDINGS
-from mapreduce.system.machine_variables import peers_own_paths
 from mapreduce.system.path_texts import folder_of, is_spelt_as_path, lacks_folder
-from mapreduce.system.sharing.paths import is_below
+from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks, listings, notices
+from mapreduce.tasks.noticing import listings, notices
 from mapreduce.tasks.noticing.observer import NO_FILES, Access, PathUse, Whose
 from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
 from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, from_home
-from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared, is_stub
+from mapreduce.tasks.noticing.working_paths import PeersOwnPaths, in_working_folder, is_shared, is_stub
 
 MAX_PACKAGES = 4
 
@@ -74,9 +74,9 @@ class WorkerScope:
         self._twins = Twins()
         self._names: set[str] = set()
         self._listed_as = ""
-        self._own_paths: list[str] | None = None
         with suppress(OSError):
             self.path = os.getcwd()
+        self.peers_own = PeersOwnPaths(self.path)
         self.new_names()
 
     def begin_job(self) -> None:
@@ -86,7 +86,7 @@ class WorkerScope:
         self.globs.clear()
         self.shared_globs.clear()
         self._sought_by_packages.clear()
-        self._own_paths = None
+        self.peers_own = PeersOwnPaths(self.path)
         self.serves_calls = False
         self.is_unedited = False
         self.new_names()  # what appeared between two jobs is the work of neither
@@ -102,20 +102,12 @@ class WorkerScope:
         """Note a path as the client knows it, together with its location on this machine."""
         with suppress(OSError):  # the task may have removed its current directory
             location = os.path.abspath(path)
-            if self.is_peers_own(location):
+            if location in self.peers_own:
                 return
             self.keep(kind, self.on_client(path), location)
             is_in_home = os.path.isabs(path) and from_home(location) != location
             if kind in notices.FROM_HOME and is_in_home and in_working_folder(path) is None:
                 self.keep(kind, from_home(location), location)
-
-    def is_peers_own(self, location: str) -> bool:
-        """Whether the user has said that an absolute path, or one that it leads to, is each peer's own."""
-        if self._own_paths is None:  # the job's variables are set by now
-            with hooks.unheard():
-                given = map(os.path.expanduser, peers_own_paths(os.environ))
-                self._own_paths = [os.path.normpath(os.path.join(self.path, path)) for path in given]
-        return any(is_below(location, path) or is_below(path, location) for path in self._own_paths)
 
     def may_differ(self, path: str, access: Access) -> bool:
         """See `Scope.may_differ`."""
@@ -278,7 +270,13 @@ class WorkerScope:
                 is_missed and is_users_file(path) and not path.endswith(".py")
             )  # tracebacks seek sources
             return is_data and not is_hidden
-        return not os.path.lexists(path) or (use.access is Access.LIST and self.is_partial(path))
+        if not os.path.lexists(path) or use.access is Access.LIST:
+            return not os.path.lexists(path) or self.is_partial(path)
+        # Found files must leave room for those that are missed.
+        has_room = len(self.seen[notices.READ]) < notices.QUOTAS[notices.READ] // 2
+        is_of_machine = is_hidden or path.startswith((self.temporary, self.code)) or is_system_folder(path)
+        is_users = use.whose is Whose.USERS and not is_of_machine
+        return has_room and is_users and os.path.isfile(path) and not is_installed(path)
 
     def spellings(self, path: str) -> list[str]:
         """Return the forms in which to report a path: relative to each package, if it is near them."""

@@ -6,11 +6,16 @@ Shell: looks at files.
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable
 from contextlib import suppress
+from functools import cached_property
 from typing import Any
 
+from mapreduce.system.machine_variables import peers_own_paths
+from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.tasks.child.shared_folder import current_folder
+from mapreduce.tasks.noticing import hooks
 
 
 def in_working_folder(path: str) -> str | None:
@@ -50,3 +55,20 @@ def is_stub(path: str) -> bool:
         if folder is not None and folder.is_ancestor(path):
             return True
     return os.path.exists(os.path.join(path, MOUNT_POINT))
+
+
+class PeersOwnPaths:
+    """The absolute paths that the user has declared with `peers:PATH`, those below, and those on the way."""
+
+    def __init__(self, start: str, variables: Iterable[str] = os.environ) -> None:
+        self._start = start
+        self._variables = variables
+
+    def __contains__(self, location: str) -> bool:
+        return any(is_below(location, path) or is_below(path, location) for path in self._declared)
+
+    @cached_property
+    def _declared(self) -> list[str]:  # the job's variables are set by now
+        with hooks.unheard():
+            given = map(os.path.expanduser, peers_own_paths(self._variables))
+            return [os.path.normpath(os.path.join(self._start, path)) for path in given]

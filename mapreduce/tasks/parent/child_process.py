@@ -224,7 +224,7 @@ class Child:
                 self.channel.shutdown(socket.SHUT_WR)
 
     def exit_problem(self) -> str:
-        """After its end, return a warning if it was told to exit and has not done so in order."""
+        """After its end, return the failure if it was told to exit and has not done so in order."""
         code = self.process.returncode
         if not self.is_leaving or not code:
             return ""

@@ -24,7 +24,7 @@ _TEXTS_OF = {"InputNotHere": ("message",)}
 # The client could not restore an ordinary value in these subjects, such as PROD in the name PROD_LIMIT.
 _OF_NAMES = (
     *(notices.VARIABLE, notices.LIBRARY_VARIABLE, notices.DEFAULT),
-    *(notices.MODULE, notices.PROGRAM, notices.LIBRARY_PROGRAM, notices.PROJECT),
+    *(notices.MODULE, notices.PROGRAM, notices.PROJECT),
 )
 
 

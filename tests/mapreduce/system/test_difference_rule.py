@@ -127,9 +127,9 @@ def test_a_job_fails_at_once_with_one_remedy_for_all_that_its_tasks_lack(
     assert not told()  # the script may have handled the error
 
 
-def test_a_guess_fails_no_job(capsys: pytest.CaptureFixture[str]) -> None:
-    differences.check([Notice(notices.PROGRAM, "sh", notices.SOUGHT, "m1").line()])
-    assert "warning: tasks need the program sh" in capsys.readouterr().err
+def test_a_guess_fails_no_job_and_says_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+    differences.check([Notice(notices.MENTIONED, "labels/a", "@1", "m1").line()])
+    assert not capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -139,7 +139,9 @@ def test_a_guess_fails_no_job(capsys: pytest.CaptureFixture[str]) -> None:
         (notices.NAMED, "../input/new.gz", notices.NO_FOLDER, "--share ../input main.py"),
         (notices.GIVEN, "../input/a", "@1", "--share ../input main.py"),
         (notices.RETURNED, "/tmp/tmpab12cd34/1.png", "1:1@1", "--share tmp --env TMPDIR main.py"),
-        (notices.PROGRAM, "sh", "", "finds it; or run it on this machine: python main.py"),
+        (notices.PROGRAM, "sh", "", "--env peers:sh; or run it on this machine: python main.py"),
+        (notices.PROGRAM, "sh", notices.SOUGHT, "python main.py"),
+        (notices.LIBRARY_VARIABLE, "THRESHOLD", "", "--env THRESHOLD main.py"),
         (notices.WARNING, "a write is lost", rule.REPORTED, "python main.py"),
     ],
 )
@@ -150,8 +152,7 @@ def test_a_miss_is_an_error_that_ends_with_a_command(kind: str, subject: str, ma
 @pytest.mark.parametrize(
     ("kind", "subject", "mark"),
     [
-        (notices.LIBRARY_VARIABLE, "THRESHOLD", ""),
-        (notices.LIBRARY_PROGRAM, "sh", ""),
+        (notices.LIBRARY_VARIABLE, "HOME", ""),
         (notices.VARIABLE, "OF_THE_SLOT_NUM_THREADS", "1"),
         (notices.PROGRAM, "on-no-machine", ""),
         (notices.NAMED, "word", "@1"),
@@ -169,22 +170,19 @@ def test_what_concerns_a_library_a_cache_or_neither_machine_is_no_error(
 @pytest.mark.parametrize(
     "seen",
     [
-        (notices.VARIABLE, "LANG", ""),
         (notices.MODULE, "on_a_peer_only", ""),
-        (notices.PROGRAM, "sh", notices.SOUGHT),
         (notices.READ, "/etc/passwd", "@1"),
         (notices.MENTIONED, "labels/a", "@1"),
     ],
 )
-def test_what_a_right_program_may_meet_only_warns_once_calls_have_run(
-    seen: tuple[str, str, str], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_a_guess_keeps_a_pool_at_home_only_before_its_first_call(
+    seen: tuple[str, str, str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setenv("LANG", "C")
     with rule.trial() as found:
         told((notices.EARLY, "", ""), seen)
     assert len(found) == 1
     assert not told(seen)
-    assert seen[1] in capsys.readouterr().err
+    assert not capsys.readouterr().err
 
 
 def test_workers_need_not_have_what_the_script_sets_after_their_start(

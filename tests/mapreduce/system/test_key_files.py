@@ -28,7 +28,7 @@ from mapreduce.system.warning_lines import forget_warnings
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.noticing import hooks, notices, surroundings
 from mapreduce.tasks.noticing.decoys import with_guard
-from mapreduce.tasks.noticing.judge import Rules, Weight, verdict_on, verdicts_on
+from mapreduce.tasks.noticing.judge import Rules, verdict_on, verdicts_on
 from mapreduce.tasks.noticing.missed_keys import MissedKeys
 from mapreduce.tasks.noticing.this_machine import ThisMachine
 from mapreduce.tasks.noticing.worker_scope import WorkerScope
@@ -150,7 +150,7 @@ def test_a_missed_shared_file_counts_if_it_holds_a_key() -> None:
         notice = notices.Notice(notices.MAYBE_KEY, path, "", "another host")
         return verdict_on(notice, ThisMachine(), Rules())
 
-    assert verdict("shop/server.pem").weight is Weight.DIFFERENCE
+    assert not verdict("shop/server.pem").is_guess
     assert verdict("shop/ca.pem") is None
 
 
@@ -248,7 +248,7 @@ def test_a_key_file_that_a_task_has_sought_fails_the_run(monkeypatch: pytest.Mon
     monkeypatch.setattr(surroundings, "_scope", [WorkerScope("/code", ())])
     assert surroundings.has_news()
     verdicts = verdicts_on(notices.parsed(surroundings.take_notices("/work")), ThisMachine(), Rules())
-    assert [(one.notice.subject, one.weight) for one in verdicts] == [("shop/prod.env", Weight.DIFFERENCE)]
+    assert [(one.notice.subject, one.is_guess) for one in verdicts] == [("shop/prod.env", False)]
 
 
 @pytest.mark.parametrize("exists", [False, True])

@@ -47,6 +47,7 @@ from mapreduce.job import Step
 from mapreduce.packing.user_code.blanks import ABSENT, Blank
 from mapreduce.packing.user_code.code import job_module_name
 from mapreduce.packing.user_code.state.bytecode import Path, Uses, uses_of
+from mapreduce.packing.user_code.state.cache_contents import changed_caches
 from mapreduce.packing.user_code.state.capture import capture_of
 from mapreduce.packing.user_code.state.definitions import (
     closed_values,
@@ -58,7 +59,7 @@ from mapreduce.packing.user_code.state.definitions import (
 )
 from mapreduce.packing.user_code.state.digests import Digests
 from mapreduce.packing.user_code.state.module_sources import is_edited
-from mapreduce.packing.user_code.state.reach import Walk, may_read_descriptions
+from mapreduce.packing.user_code.state.reach import Walk, may_read_descriptions, reach
 from mapreduce.packing.user_code.whose_code import is_users_file, names_of
 from mapreduce.planned import PlannedStep
 from mapreduce.system.annotations import annotations_of
@@ -92,6 +93,7 @@ class VersionWalk(Digests):
         self.run([("the function", (self._root, arguments))])
         self._follow_members_of_rows()
         self._follow_later_imports()
+        self._follow_changed_caches()
         self._follow_edited_files()
         self._follow_descriptions()
         if self.found.names & {"argv", "parse_args", "parse_known_args"}:
@@ -136,6 +138,14 @@ class VersionWalk(Digests):
             holder = None if owner else names_of(module)
             if is_own(module) and self._scratch.first_value(variable, value, (owner,), holder) is value:
                 self.run([(f"`{module}.{name}`", value)])
+
+    def _follow_changed_caches(self) -> None:
+        """Tasks get the results that the script has changed in a `functools.cache`, so they are no blanks."""
+        if not any(callable(blank.holder) and not blank.name for blank in self.blanks):
+            return
+        for (_, name), content in sorted(changed_caches(reach([self._root])).items()):
+            self.blanks[:] = [blank for blank in self.blanks if blank.holder is not content.cached]
+            self.run([(f"`{name}`", content.results)])
 
     def _follow_edited_files(self) -> None:
         """Workers run a module's file as it is now, and their results are not those of the imported code."""

@@ -182,8 +182,7 @@ class DepartingDispatcher(Dispatcher):
         if not met:
             return events
         is_over = self._is_ending_workers or self._is_stopped or self.broken is not None
-        is_guess = all(one.may_be_harmless for one in met)
-        if is_guess or is_over or self.has_left:
+        if is_over or self.has_left:
             _report(met)
             return events
         with self.packing:  # a submit waits until it is known what becomes of its call

@@ -54,6 +54,7 @@ from mapreduce.packing.specs.options import SWARM_ONLY, checked, without_effect
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.relative_paths import side_file_paths
 from mapreduce.system.machine import current_directory, warn_if_memory_is_not_enforced
+from mapreduce.system.sharing import share_errors
 from mapreduce.system.whole_files import discard
 from mapreduce.system.work_directory import WorkDirectory
 from mapreduce.tasks.child.descendants import modules_path
@@ -328,7 +329,7 @@ class LocalSites:
             case ChildDied():
                 remove_files_of(child)
                 if problem := child.exit_problem():
-                    self._events.append(Notice(f"warning: {problem}"))
+                    share_errors.of_process.add(problem)
                 if event.order is not None:
                     details = f"the last it printed:\n{event.output}" if event.output else ""
                     self._end_batch(Died(event.order.task, event.reason, details))

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence, Set
 from functools import lru_cache
 from inspect import CO_VARARGS, CO_VARKEYWORDS
 from itertools import pairwise, zip_longest
-from types import CodeType
+from types import CodeType, FunctionType
 from typing import Any, NamedTuple
 
 from xxhash import xxh3_128_digest
@@ -392,3 +392,8 @@ def _assigned_attribute(steps: Sequence[dis.Instruction]) -> str | None:
         case ["COPY", "LOAD_ATTR"]:  # as in `.count += 1`
             return str(steps[1].argval)
     return None
+
+
+def calls_globals(function: FunctionType) -> bool:
+    """Whether a function uses Python's `globals`."""
+    return "globals" not in function.__globals__ and ("globals",) in uses_of(function.__code__).paths

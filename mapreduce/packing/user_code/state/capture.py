@@ -20,6 +20,7 @@ from typing import Any
 
 from mapreduce.packing.user_code.changed_globals import Globals, changed_globals, sendable
 from mapreduce.packing.user_code.code import MAIN
+from mapreduce.packing.user_code.state.cache_contents import changed_caches
 from mapreduce.packing.user_code.state.definitions import module_of, under_its_name
 from mapreduce.packing.user_code.state.generators import is_shared
 from mapreduce.packing.user_code.state.library_changes import Change, assigned_values, changes_in_libraries
@@ -93,14 +94,15 @@ class Capture:
 
     @cached_property
     def globals(self) -> Globals:
-        """The changed globals that can be sent, of own modules and of libraries."""
+        """The changed globals that can be sent, of own modules and of libraries, and the changed caches."""
         with_drawn = self.is_sent and not is_guarding.get()  # a pool's workers keep their own
         try:
             own = changed_globals(
                 self.found, file=self.file, is_new=self.is_new, job=self.job, with_drawn=with_drawn
             )
             meant = {one.place for one in self.library_changes if one.scope.module not in _OF_PYTHONS_START}
-            installed = sendable(self.library_globals, meant)
+            caches = {} if self.is_new else changed_caches(self.found)
+            others = sendable(self.library_globals | caches, {*meant, *caches})
         except Exception as error:  # any object may have a class that raises anything
             modules = ", ".join(list(self.found.modules)[:3])
             problem = (
@@ -108,7 +110,7 @@ class Capture:
                 f"({type(error).__name__}: {error}); pass what they need as an argument"
             )
             return Globals({}, [problem], [])
-        return Globals(own.values | installed.values, own.problems, own.losses + installed.losses)
+        return Globals(own.values | others.values, own.problems, own.losses + others.losses)
 
 
 def capture_of(values: Iterable[object]) -> Capture:

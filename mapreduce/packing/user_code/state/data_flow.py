@@ -21,6 +21,7 @@ SUPER: Path = ("super", RESULT)
 
 # For each instruction that changes an object, how many operands are above that object on the stack.
 _CHANGING = {"STORE_ATTR": 0, "DELETE_ATTR": 0, "STORE_SUBSCR": 1, "DELETE_SUBSCR": 1, "STORE_SLICE": 2}
+_OF_VARIABLES = ("LOAD_FAST", "STORE_FAST", "LOAD_DEREF", "STORE_DEREF", "LOAD_NAME", "STORE_NAME")
 _PACKING = ("BUILD_TUPLE", "BUILD_LIST", "BUILD_MAP", "BUILD_CONST_KEY_MAP", "LIST_APPEND", "MAP_ADD")
 _WITHOUT_RESULT = ("POP_", "JUMP", "STORE_", "DELETE_", "END_FOR", "KW_NAMES", "NOP", "NOT_TAKEN")
 _NEVER_FALLING_THROUGH = ("JUMP_FORWARD", "JUMP_BACKWARD", "RETURN_VALUE", "RETURN_CONST", "RAISE", "RERAISE")
@@ -82,7 +83,7 @@ class DataFlow:
         name = step.opname
         operand = step.arg or 0
         effect = dis.stack_effect(step.opcode, step.arg, jump=False)
-        if name.startswith(("LOAD_FAST", "STORE_FAST", "LOAD_DEREF", "STORE_DEREF")):
+        if name.startswith(_OF_VARIABLES):
             self._move_variables(step)
         elif name == "LOAD_GLOBAL":  # before a call, this and a method take two stack slots
             self._stack += [(step.argval,)] * effect

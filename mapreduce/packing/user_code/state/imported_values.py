@@ -9,10 +9,8 @@ the two imports agree      the program has changed the value
 they differ                it depends on the process, as the time does
 =========================  ==========================================================================
 
-Jobs send such a value if it is *drawn*, so that all workers share it. That holds for plain data and the
-user's own objects, and for what differs only by its random numbers: a third import with the seed of the first
-gives it again. A library's other objects and temporary files belong to their process, so workers keep their
-own, and the user is warned. A generator may stay each worker's own too.
+Such a value is *drawn*. Jobs send it, so that all workers share it (`changed_globals`). A generator may stay
+each worker's own.
 
 A worker whose imports fail with the script's arguments repeats them without
 (`mapreduce.tasks.child.child_state`). So a value that depends on the arguments counts as changed too.
@@ -36,7 +34,6 @@ from typing import Any
 
 from mapreduce.packing.user_code import held_sources
 from mapreduce.packing.user_code.inherited.script_setup import present_setup
-from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.packing.user_code.state.generators import is_generator
 from mapreduce.packing.user_code.state.module_sources import source_of
 from mapreduce.packing.user_code.state.probing.import_cache import (
@@ -54,7 +51,6 @@ from mapreduce.system.difference_rule import Difference, report_prevented
 from mapreduce.system.our_files import OUR_ROOT
 
 IMPORT_LIMIT_S = 120.0
-_OF_DATA = ("builtins", "datetime", "decimal", "pathlib", "pathlib._local", "time", "uuid")
 _MATCHES_NO_VALUE = "depends on the arguments"
 _BOOT = (
     f"import sys; sys.path.append({OUR_ROOT!r}); from {__package__}.probing.import_probe import main; main()"
@@ -104,9 +100,6 @@ def changed_since_import(
     new = [(module, name) for module, name in values if name not in source_of(module).digests]
     first, unsteady = _after_import({place: here[place] for place in new}, job_file)
     differing = {place for place in first if not here[place].matches(first[place])}
-    # A pool's workers keep their own, as standard ones do.
-    may_be_drawn = {place: here[place] for place in unsteady if not is_generator(values[place])}
-    drawn = set() if is_guarding.get() else _drawn(may_be_drawn, values, first, job_file)
     _asked.update(module for module, _ in new)
     _surroundings[:] = _present_surroundings()
     for place in new:
@@ -114,10 +107,10 @@ def changed_since_import(
         if digest is None:
             warn(place, "cannot be compared with its value after an import, so workers may have another")
         elif place in unsteady:
-            if place in drawn:
+            if not is_generator(values[place]):
                 source_of(place[0]).drawn.add(place[1])
-            elif not is_generator(values[place]):
-                warn(place, "gets another value at each import, so each worker has its own")
+                if is_guarding.get():  # as in a standard pool that spawns them
+                    warn(place, "gets another value at each import, so each worker has its own")
             digest = None
         if digest is None or place not in differing:
             digest = here[place].baseline()
@@ -126,34 +119,6 @@ def changed_since_import(
     changed = [place for place in values if not here[place].matches(source_of(place[0]).digests[place[1]])]
     _latest.update((place, snapshot.known()) for place, snapshot in here.items())
     return changed
-
-
-def _drawn(
-    unsteady: Mapping[GlobalName, ValueSnapshot],
-    values: Mapping[GlobalName, Any],
-    first: Mapping[GlobalName, str],
-    job_file: str | None,
-) -> set[GlobalName]:
-    """Return the plain globals, and those whose first marks come again with the same random numbers."""
-    plain = {place for place in unsteady if _is_plain(values[place])}
-    others = {place: snapshot for place, snapshot in unsteady.items() if place not in plain}
-    answer = _import_anew(others, job_file) if others else None
-    if answer is None:
-        return plain
-    return plain | {place for place, mark in zip(others, answer.marks, strict=True) if mark == first[place]}
-
-
-def _is_plain(value: object) -> bool:
-    """Whether it is data or an object of the user's, and names no temporary file."""
-    from mapreduce.system.path_texts import Spelling, paths_in
-    from mapreduce.system.sharing.share_advice import temporary_folders
-
-    module = module_of(type(value))
-    if not (module in _OF_DATA or is_own(module)):
-        return False
-    folders = tuple(os.path.join(folder, "") for folder in temporary_folders())
-    paths = paths_in([value], Spelling(is_own=is_own))
-    return not any(path.startswith(folders) and os.path.exists(path) for path in paths)
 
 
 def _mark_dependent_on_arguments(unchanged: Mapping[GlobalName, ValueSnapshot], job_file: str | None) -> None:

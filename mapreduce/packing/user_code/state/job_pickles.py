@@ -20,6 +20,7 @@ from mapreduce.packing.user_code.code import MAIN, plan_script, script_name
 from mapreduce.packing.user_code.pickles import Deferred
 from mapreduce.packing.user_code.revised import updating
 from mapreduce.packing.user_code.state.bytecode import uses_of
+from mapreduce.packing.user_code.state.cache_contents import CacheContent
 from mapreduce.packing.user_code.state.capture import Capture, JobWalk
 from mapreduce.packing.user_code.state.definitions import is_imported, is_own, module_of
 from mapreduce.packing.user_code.state.left_behind import refuse_losses, warnings_of
@@ -176,7 +177,9 @@ def _summary(capture: Capture) -> object:
 
 def _pickled(job: PlannedJob, capture: Capture, met: list[object] | None, named: dict[int, Any]) -> bytes:
     found = capture.found
-    values = sorted(capture.globals.values.items())
+    changed = sorted(capture.globals.values.items())
+    values = [entry for entry in changed if type(entry[1]) is not CacheContent]
+    caches = [value for _, value in changed if type(value) is CacheContent]
     settings = setting_calls(capture.settings.values)
     taken: object = values
     if is_revised.get():
@@ -186,11 +189,11 @@ def _pickled(job: PlannedJob, capture: Capture, met: list[object] | None, named:
     content: object = _with_generators(job.without_inputs(), capture)
     # Only while a job is opened do imports protect the user's files, so none may wait for a call.
     imports_late = found.modules and any(uses_of(one.__code__).imports for one in found.functions)
-    if values or settings or found.subclasses or capture.row_classes or imports_late:
+    if changed or settings or found.subclasses or capture.row_classes or imports_late:
         modules = list(dict.fromkeys([*found.modules, *(module for (module, _), _ in values)]))
         set_globals = Deferred(exec, _SET, {"_modules": modules, "_values": taken})
         content = Deferred(
-            getitem, (found.subclasses, content, set_globals, settings, capture.row_classes), 1
+            getitem, (found.subclasses, content, set_globals, caches, settings, capture.row_classes), 1
         )
     if marks := _batch_marks(job):
         content = Deferred(getitem, (marks, content), 1)

@@ -24,6 +24,7 @@ from mapreduce.packing.user_code.state.bytecode import (
     CALLS,
     FILLS,
     SETTER,
+    calls_globals,
     changes_of,
     nested,
     uses_of,
@@ -80,7 +81,6 @@ def _plain_changes(capture: Capture) -> Iterator[Change]:
 
 def warnings_of(capture: Capture) -> Iterator[str]:
     """Yield the warnings for a captured job."""
-    yield from _unnamed_globals(capture.found)
     yield from capture.globals.problems
     yield from capture.globals.losses
     for problem in capture.settings.problems:
@@ -122,16 +122,10 @@ def _remedy() -> str:
 
 
 def _unnamed_globals(found: Reach) -> Iterator[str]:
-    """Workers import a module whole, but rebuild a script from the names in its functions' code."""
+    """A standard pool has them all, unlike our workers (`mapreduce.packing.user_code.unnamed_globals`)."""
     for function in found.functions:
-        namespace = function.__globals__
-        if namespace.get("__name__") != MAIN or "globals" in namespace:
-            continue
-        if ("globals",) in uses_of(function.__code__).paths:
-            yield (
-                f"{function.__qualname__} calls globals(), but workers get only those of the script that a "
-                "function names: use a dict of your own, or move the code into a module"
-            )
+        if function.__globals__.get("__name__") == MAIN and calls_globals(function):
+            yield f"{function.__qualname__} calls globals(): use a dict of your own, or move it into a module"
 
 
 def _lost_changes(

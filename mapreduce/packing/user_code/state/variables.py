@@ -56,7 +56,7 @@ def _named_variables(found: Reach, names: set[str]) -> dict[GlobalName, object]:
             variables.update(_attributes(kind, names))
     for function in found.functions:  # those that were given, and are not yet listed under a global
         outermost = under_its_name(function)
-        if is_imported(module_of(function)) and any(inner is function for inner in _wrapped(outermost)):
+        if is_imported(module_of(function)) and any(inner is function for inner in wrapped(outermost)):
             variables.setdefault((function.__module__, function.__qualname__), outermost)
     return variables
 
@@ -64,7 +64,7 @@ def _named_variables(found: Reach, names: set[str]) -> dict[GlobalName, object]:
 def _attributes(kind: type, names: set[str]) -> Iterator[tuple[GlobalName, object]]:
     """Yield the methods of a class, and the other attributes that the job names."""
     for name, value in list(vars(kind).items()):  # pydantic completes a model when it is asked
-        if _is_written_by_user(_wrapped(value)[-1]) or (name in names and _is_content(name, value)):
+        if _is_written_by_user(wrapped(value)[-1]) or (name in names and _is_content(name, value)):
             yield (kind.__module__, f"{kind.__qualname__}.{name}"), value
 
 
@@ -111,7 +111,7 @@ def _is_content(name: str, attribute: Any) -> bool:
     return not name.startswith("__") and (not hasattr(kind, "__get__") or is_own(module_of(kind)))
 
 
-def _wrapped(value: Any) -> list[Any]:
+def wrapped(value: Any) -> list[Any]:
     """Return a function and those that it wraps, the innermost last."""
     chain = [value]
     while len(chain) < MAX_WRAPPERS:
@@ -162,7 +162,7 @@ def _is_as_defined(module: str, name: str, value: object) -> bool:
         return False
     source = source_of(module)
     decorators = source.bindings.decorators
-    *wrappers, inner = _wrapped(value)
+    *wrappers, inner = wrapped(value)
     if name in source.changed or len(wrappers) > decorators.get(name, 0) or not callable(inner):
         return False
     is_function = isinstance(inner, FunctionType)

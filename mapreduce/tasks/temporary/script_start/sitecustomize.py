@@ -1,6 +1,6 @@
 """Python imports this before a launched script. It has the script's temporary files listed, and hides itself.
 
-If key files have stayed behind, the script fails when it seeks one.
+If files or variables have stayed behind, the script fails when it seeks one.
 
 Shell: changes the module path and the environment.
 """

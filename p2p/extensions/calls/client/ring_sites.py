@@ -41,7 +41,7 @@ from mapreduce.plan import CARRIER_LABEL, CARRIER_STEP, DEFAULT_REPLICAS, LAUNCH
 from mapreduce.planned import PlannedJob
 from mapreduce.records.inputs.names import is_ring
 from mapreduce.reports.report.waits import Wait
-from mapreduce.system.peer_names import name_of, named
+from mapreduce.system.peer_names import name_of
 from mapreduce.system.plain_text import job_list
 from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.warning_lines import DelayLine, is_warning_or_delay
@@ -384,7 +384,7 @@ class RingWorkers:
             case q.WorkerPrinted():
                 self._events.append(Output(1, message.data))
             case q.ExitFailed():
-                self._events.append(Notice(f"warning: {message.text}"))
+                self._lazy_share.failures.add(message.text)
             case q.ExitWorkPending(is_pending=True):
                 self._with_exit_work.add(site)
             case q.ExitWorkPending():
@@ -414,10 +414,7 @@ class RingWorkers:
             f"{why}, and its workers had not finished their threads and finalizers; what these had yet to "
             "write is lost, so write it in the call itself"
         )
-        if self._lazy_share.share is None:
-            self._events.append(Notice(named(f"warning: {text}")))
-        else:
-            self._lazy_share.failures.add(text)
+        self._lazy_share.failures.add(text)
 
     def _tell_if_ended(self) -> None:
         if self.is_ending and not self._used:

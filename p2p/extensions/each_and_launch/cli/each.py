@@ -8,7 +8,7 @@ import re
 import tempfile
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -29,12 +29,17 @@ from mapreduce.records.inputs.remarks import Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.publishing import folders_of
 from mapreduce.reports.traces.run_summary import COMMANDS_DONE, COMMANDS_FAILED, FAILED_COMMANDS, count_lines
+from mapreduce.system.key_files import is_key_file
+from mapreduce.system.optional_files import names_in
 from mapreduce.system.plain_text import counted, plain_lines
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
 from p2p.cli.jobs.submit import submit
 from p2p.cli.options import ring_of_up
+
+if TYPE_CHECKING:
+    from mapreduce.extensions.each_and_launch.mentions import Mentions
 
 _OF_THE_SESSION = (
     *("workers", "memory_bytes", "temp_dir", "hidden", "max_runtime_s", "keep_bytes", "report"),
@@ -123,8 +128,18 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     destination = None
     local_inputs = {file.name for file in files if not is_url(file.path)}
     new_files = NewFiles(local_inputs, appends=">>" in command) if output is None else None
-    named = mentions_of(command)
-    side_files = _side_files([*named.files, *given["side_file"]])
+    named = _with_files_of_scripts(mentions_of(command), files)
+    side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
+
+    def missed_in_folder(name: str) -> str:
+        folder = os.path.dirname(name) or os.curdir
+        if name not in local_inputs or set(names_in(folder)) <= {os.path.basename(name)}:
+            return ""
+        text = f"listed its file's folder, which held no other file: add --side-file {quoted(folder)}"
+        if re.search(r"\{//\}|\bdirname\b", command):
+            return f"the command has {text}"
+        warn(f"a command has {text}", kind="listed folder")  # it may have sought only its own files
+        return ""
 
     def missed_by(name: str) -> str:
         there = new_files.stored if new_files else ()
@@ -136,13 +151,14 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     try:
         with interruptible(), ExitStack() as stack:
             if output is not None:
-                destination = stack.enter_context(_destination(output, command, files, given))
+                destination = stack.enter_context(_destination(output, side_files, files, given))
             stack.enter_context(hiding(variables_of(given["env"]).values()))
             spool = stack.enter_context(tempfile.TemporaryFile())
             directory = destination.directory if destination else None
-            arrivals = Arrivals(receiver, directory, spool, given["max_failures"], new_files, missed_by)
+            most = given["max_failures"]
+            arrivals = Arrivals(receiver, directory, spool, most, new_files, missed_by, missed_in_folder)
             stack.callback(arrivals.flush)
-            _run(command, inputs, files, peers, given, arrivals, sends_new_files=output is None)
+            _run(command, named, inputs, files, peers, given, arrivals, sends_new_files=output is None)
             if destination is not None:
                 destination.finish()
     except BaseException as error:
@@ -155,6 +171,13 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     return FAILED if receiver.failures else 0
 
 
+def _with_files_of_scripts(named: Mentions, inputs: Iterable[InputSource]) -> Mentions:
+    """Add the files that a command's scripts name or match, apart from its inputs."""
+    known = {*map(os.path.normpath, named.files), *(os.path.normpath(file.name) for file in inputs)}
+    added = sorted(set(map(os.path.normpath, filter(os.path.isfile, named.unsent))) - known)
+    return named._replace(files=[*named.files, *added], keys=[*named.keys, *filter(is_key_file, added)])
+
+
 def _beside(name: str, words: Iterable[str]) -> list[str]:
     """Return the other files that a command's words with placeholders name for an input."""
     variables = variables_for(name, os.devnull)
@@ -164,11 +187,8 @@ def _beside(name: str, words: Iterable[str]) -> list[str]:
 
 
 def _destination(
-    output: str, command: str, files: Iterable[InputSource], given: Mapping[str, Any]
+    output: str, side_files: Mapping[str, str], files: Iterable[InputSource], given: Mapping[str, Any]
 ) -> FileDestination:
-    from mapreduce.extensions.each_and_launch.mentions import mentions_of
-
-    side_files = _side_files([*mentions_of(command).files, *given["side_file"]])
     paths = [*side_files.values(), *(file.path for file in files)]
     return FileDestination(
         output,
@@ -213,6 +233,7 @@ def _sum_up(
 
 def _run(
     command: str,
+    named: Mentions,
     inputs: Sequence[str],
     files: Sequence[InputSource],
     peers: str | None,
@@ -224,7 +245,7 @@ def _run(
     """Run the job. `files` are those of the inputs that this machine can list."""
     from mapreduce.engines.kept.parts import digest
     from mapreduce.extensions.each_and_launch.each import FileCommand, FilePlaces, locale_of
-    from mapreduce.extensions.each_and_launch.mentions import mentions_of, version_of
+    from mapreduce.extensions.each_and_launch.mentions import version_of
     from mapreduce.extensions.each_and_launch.originals import SIDE_FILE, Originals, stamps_of, target_folders
     from mapreduce.interfaces.datasets.api.dataset import Dataset, read
     from mapreduce.interfaces.datasets.api.verbs import relabelled
@@ -240,8 +261,7 @@ def _run(
     except ValueError as error:
         raise UsageError(f"--needs: {error}") from None
     options: Mapping[str, Any] = options_from(given)
-    named = mentions_of(command)
-    side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
+    side_files = _side_files([*named.files, *given["side_file"]])
     on: object = "local"
     if peers:
         from p2p.client.swarm import Swarm

@@ -8,10 +8,11 @@ import pickle
 import re
 import stat
 import time
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -41,6 +42,7 @@ from mapreduce.reports.report.script_output import ScriptOutput
 from mapreduce.system.changes.stamps import stamp_of
 from mapreduce.system.exclusions import Exclusions, without_excluded
 from mapreduce.system.key_files import is_key_file, warn_of_key_files
+from mapreduce.system.machine_variables import describes_machine
 from mapreduce.system.own_secrets import own_secrets
 from mapreduce.system.plain_text import plain, some_of
 from mapreduce.system.sharing.paths import (
@@ -51,6 +53,7 @@ from mapreduce.system.sharing.paths import (
     shared_paths,
 )
 from mapreduce.system.sharing.patterns import up_to_hidden
+from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing.decoys import as_side_files
 from p2p.cli.jobs.following import FollowOptions
@@ -80,6 +83,7 @@ _BORROWED = (
     *("quiet", "detach", "timeout", "keys", "cluster", "token"),
 )
 MAX_LAUNCH_ATTEMPTS = 31  # the most crashes that a leader counts
+MAX_LISTED = 1_000  # files of a folder that the script names, and that is not sent
 _POOL = re.compile(rb"\b(Pool|ProcessPoolExecutor|Parallel|process_map)\(|\bn_jobs *=")
 _POOL_LIBRARY = re.compile(rb"\b(multiprocess(ing)?|ProcessPoolExecutor|joblib|process_map|n_jobs)\b")
 _RING_POOL = re.compile(
@@ -153,14 +157,16 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
     unsent = {name for text in set(texts) for name in _local_things(text, script, sent, side_files)}
     if os.curdir not in shared.patterns:
         unsent |= {one for one in arguments if re.fullmatch(r"(.*=)?[.*][./*]*", one)}  # whole folders
-    _warn_of_unsent(sorted(name for name in unsent if not exclusions.covers(name)))
+    unsent = {name for name in unsent if not exclusions.covers(name)}
+    _warn_of_unsent(sorted(unsent))
     below = (*filter(is_below, folders), *matches.folders)
     originals = _originals(side_files)
     times_ns = tuple((name, stamp_of(path).modified_ns) for name, path in originals.items())
     private = tuple(name for name, path in originals.items() if _is_private(path))
-    _warn_of_links(originals)
+    links = _links_among(originals)
+    _warn_of_links(sorted(originals.keys() - links.keys()))
     unsent_keys = {key: key for key in matches.keys if key not in originals and not exclusions.covers(key)}
-    side_files |= as_side_files(listing_of(unsent_keys))
+    side_files |= as_side_files(listing_of(unsent_keys, _remedies_for(unsent)))
     replicas = given["replicas"] or DEFAULT_REPLICAS
     saver = partial(Saver, replicas=replicas, ttl_s=given["ttl"] and max(given["ttl"], DEFAULT_KEEP_TTL_S))
     step = PlannedStep(
@@ -174,6 +180,7 @@ def launch(script: str, arguments: Sequence[str], **given: Any) -> int:
             folders=below,
             times_ns=times_ns,
             private=private,
+            links=tuple(links.items()),
             share=shared.given,
             secrets=tuple(secret for secret in own_secrets() if any(secret in word for word in arguments)),
             saver=pickle.dumps(saver),
@@ -215,6 +222,28 @@ def _warn_of_unsent(names: Sequence[str]) -> None:
             f"the script names {plain(some_of(names, 5))}, which its peer may lack; send what it reads "
             "with --input or --env, and name files by paths below this folder"
         )
+
+
+def _remedies_for(unsent: Iterable[str]) -> dict[str, str]:
+    """Return how to send each of some files and variables, and the files in some folders."""
+    remedies = {}
+    for name in unsent:
+        if not os.path.exists(name):
+            if name in os.environ and not describes_machine(name):
+                remedies[f"${name}"] = f"add --env {name}"
+        elif name.strip("./*"):
+            inner = islice(glob.iglob(os.path.join(glob.escape(name), "**", "*"), recursive=True), MAX_LISTED)
+            remedy = f"add --input {quoted(name)}" if is_below(name) else "use  ringreduce python --detach"
+            remedies |= dict.fromkeys([name, *inner], remedy)
+    return remedies
+
+
+def _links_among(originals: Mapping[str, str]) -> dict[str, str]:
+    """Return the links that lead to another of the sent paths, each with the way there from its folder."""
+    names = {os.path.abspath(path): name for name, path in originals.items()}
+    links = (name for name, path in originals.items() if os.path.islink(path))
+    targets = {name: names.get(os.path.realpath(originals[name])) for name in links}
+    return {name: os.path.relpath(to, os.path.dirname(name) or ".") for name, to in targets.items() if to}
 
 
 def _warn_of_key_files(script: str, sent: Sequence[str]) -> None:

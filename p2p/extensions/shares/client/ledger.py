@@ -30,10 +30,10 @@ wrongly, since an unclaimed change has several possible authors. So all that is 
 - A lost attempt may have deleted a file or made a link, and its retry may have tripped over that.
 - One call has made a path and another has removed it, within one harvest, and only one of them runs again.
 - A retry has edited a file without the lock under which other work edits it.
-- A task's lost attempt has left a file, and its retry has chosen other names.
+- A lost attempt has left a file, or may have left one of a random name, and its retry has chosen others.
 
-What surely is a lost call's work is taken back before its retry (`p2p.extensions.shares.client.rollback`). A
-new file that may as well be the work of a finished call beside it can only be pointed out.
+What surely is a lost call's work is taken back before its retry (`p2p.extensions.shares.client.rollback`).
+Any other new file that may as well be the work of a finished call beside it can only be pointed out.
 
 A path's history is short, and ends where the script has changed the path. Older versions on which the path is
 still built are *buried*: they cannot be taken back, but a retry is still compared with them.
@@ -46,6 +46,7 @@ Pure: states and attempts go in, verdicts come out.
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass, replace
 from itertools import pairwise
@@ -54,6 +55,8 @@ from p2p.extensions.shares.client.attempts import Attempts
 from p2p.messages.shares import ABSENT, FOLDER, Author, Writer
 
 MAX_HISTORY = 16  # for each path; a retry from an older base is a conflict
+# A UUID of version 4, as pyarrow, Polars and DuckDB draw it. No retry writes such a file again.
+_RANDOM_NAME = re.compile(r"[0-9a-f]{8}-?[0-9a-f]{4}-?4[0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}")
 
 _Work = int | tuple[str, int, int]  # a batch, or a job's stage and task
 
@@ -308,14 +311,19 @@ class Ledger:
                     return path
         return None
 
-    def leftovers(self, retries: Collection[Version]) -> Iterator[str]:
-        """Yield the new files that surely are a lost attempt's, given versions that retries have created."""
+    def leftovers(self, retries: Collection[Version]) -> Iterator[tuple[str, bool]]:
+        """Yield the new files that may be a lost attempt's, given versions that retries have created.
+
+        With each comes whether that is sure.
+        """
         for path, history in list(self._histories.items()):
             latest = history[-1]
             if history[0].base != ABSENT or latest.state in (ABSENT, FOLDER):
                 continue
             if latest.authors and all(self._is_repeated(one, latest.site, retries) for one in latest.authors):
-                yield path
+                yield path, True
+            elif _RANDOM_NAME.search(path) and any(self._repeats(retry, latest) for retry in retries):
+                yield path, False
 
     def _bury(self, path: str, version: Version) -> None:
         if version.state not in (ABSENT, FOLDER):

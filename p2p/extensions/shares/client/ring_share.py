@@ -342,12 +342,13 @@ class RingShare:
         with self._destination.lock:
             retries = list(self._destination.retries.values())
             self._destination.retries.clear()
-            paths = sorted(self._ledger.leftovers(retries)) if retries else []
-        if paths:
-            shown = some_of(list(map(self._destination.shared.shown, paths)), 5)
+            are_sure = dict(sorted(self._ledger.leftovers(retries))) if retries else {}
+        if are_sure:
+            shown = some_of(list(map(self._destination.shared.shown, are_sure)), 5)
+            has, remedy = ("has", "remove them") if all(are_sure.values()) else ("may have", "write all anew")
             self._destination.failures.add(
-                f"a lost attempt has left {shown}, and its retry has written other files, so "
-                "some data may be there twice: remove them, and name each file after its input"
+                f"a lost attempt {has} left {shown}, and its retry has written other files, so "
+                f"some data may be there twice: {remedy}, and name each file after its input"
             )
 
     @program_waits()

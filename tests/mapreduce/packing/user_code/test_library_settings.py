@@ -8,7 +8,7 @@ from types import ModuleType
 import pytest
 
 from mapreduce.packing.user_code.state.capture import capture_of
-from mapreduce.packing.user_code.state.left_behind import warnings_of
+from mapreduce.packing.user_code.state.left_behind import unsent_state, warnings_of
 from mapreduce.packing.user_code.state.library_settings import ERROR_FILTERS, LIBRARIES, changed_settings
 from mapreduce.system.csv_limit import DEFAULT_LIMIT, raise_limit
 
@@ -93,8 +93,8 @@ def test_a_library_whose_settings_cannot_be_read_draws_a_warning(monkeypatch):
         ("globals = dict\ndef find(name): return globals().get(name)", False),
     ],
 )
-def test_a_script_that_looks_into_its_globals_is_warned(source: str, warns: bool) -> None:
+def test_a_standard_pool_whose_script_looks_into_its_globals_stays_at_home(source: str, warns: bool) -> None:
     script = {"__name__": "__main__"}
     exec(source, script)
-    texts = warnings_of(capture_of([script["find"]]))
+    texts = unsent_state(capture_of([script["find"]]))
     assert any("find calls globals()" in text for text in texts) == warns

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.judge import Finding, Rules, Weight, verdict_on
+from mapreduce.tasks.noticing.judge import Finding, Rules, verdict_on
 from mapreduce.tasks.noticing.notices import Notice
 
-REMARK, DOUBT, DIFFERENCE = Weight
 JOB = Rules()
 STAND_IN = Rules(has_stand_in=True, is_unedited=True)
 DETACHED = STAND_IN._replace(is_detached=True)
@@ -32,7 +31,7 @@ class Laptop:
         return "laptop"
 
     def variable_mark(self, name):
-        return {"SIZE": "5", "LANG": "c", "LATER": "6"}.get(name, "")
+        return {"SIZE": "5", "LANG": "c", "LATER": "6", "HF_HOME": "7", "https_proxy": "8"}.get(name, "")
 
     def variable_mark_in_forks(self, name):
         return "5" if name == "LATER" else self.variable_mark(name)
@@ -89,6 +88,12 @@ def verdict(kind, subject, mark, rules=STAND_IN):
     return verdict_on(Notice(kind, subject, mark, "m1"), Laptop(), rules)
 
 
+def sign(*notice):
+    """Return "!" for a failure, "?" for a guess, and "." for no difference."""
+    found = verdict(*notice)
+    return "." if found is None else "?" if found.is_guess else "!"
+
+
 @pytest.mark.parametrize(
     ("kind", "subject", "mark"),
     [
@@ -119,43 +124,49 @@ def test_what_both_machines_have_or_lack_or_only_a_package_tries_is_no_differenc
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "mark", "weight"),
+    ("kind", "subject", "mark", "expected"),
     [
-        (kinds.VARIABLE, "SIZE", "", DIFFERENCE),
-        (kinds.VARIABLE, "THERE", "1", DIFFERENCE),
-        (kinds.DEFAULT, "SIZE", "1", DIFFERENCE),
-        (kinds.VARIABLE, "LANG", "", DOUBT),
-        (kinds.VARIABLE, "LATER", "5", DOUBT),
-        (kinds.VARIABLE, "OMP_NUM_THREADS", "1", REMARK),
-        (kinds.LIBRARY_VARIABLE, "SIZE", "", REMARK),
-        (kinds.ALL_VARIABLES, "the job's code", "", REMARK),
-        (kinds.MODULE, "here", kinds.MISSING, DOUBT),
-        (kinds.MODULE, "there", "", DOUBT),
-        (kinds.PROGRAM, "here", "", DIFFERENCE),
-        (kinds.PROGRAM, "here", kinds.SOUGHT, DOUBT),
-        (kinds.LIBRARY_PROGRAM, "here", "", REMARK),
+        (kinds.VARIABLE, "SIZE", "", "!"),
+        (kinds.VARIABLE, "THERE", "1", "!"),
+        (kinds.DEFAULT, "SIZE", "1", "!"),
+        (kinds.VARIABLE, "LANG", "", "!"),
+        (kinds.VARIABLE, "LATER", "5", "."),
+        (kinds.VARIABLE, "OMP_NUM_THREADS", "1", "."),
+        (kinds.LIBRARY_VARIABLE, "SIZE", "", "!"),
+        (kinds.LIBRARY_VARIABLE, "SIZE", "6", "!"),
+        (kinds.LIBRARY_VARIABLE, "HF_HOME", "", "."),
+        (kinds.LIBRARY_VARIABLE, "https_proxy", "", "."),
+        (kinds.VARIABLE, "HF_HOME", "", "!"),
+        (kinds.MODULE, "here", kinds.MISSING, "!"),
+        (kinds.MODULE, "there", "", "?"),
+        (kinds.PROGRAM, "here", "", "!"),
+        (kinds.PROGRAM, "here", kinds.SOUGHT, "!"),
     ],
 )
-@pytest.mark.parametrize("rules", [JOB, STAND_IN])
-def test_a_variable_module_or_program_weighs_the_same_for_all_code(kind, subject, mark, weight, rules):
-    assert verdict(kind, subject, mark, rules).weight is weight
+@pytest.mark.parametrize("rules", [JOB, STAND_IN, DETACHED])
+def test_a_variable_module_or_program_has_one_verdict_for_all_code(kind, subject, mark, expected, rules):
+    assert sign(kind, subject, mark, rules) == expected
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "mark", "finding", "weights"),
+    ("kind", "subject", "mark", "finding", "signs"),
     [
         (kinds.READ, "in/a", "@1", Finding.MISSED, "!!!"),
         (kinds.READ, "../b", "@1", Finding.MISSED, "!!!"),
         (kinds.READ, "/data/a", "@1", Finding.MISSED, "!!!"),
-        (kinds.READ, "/etc/os", "@1", Finding.MISSED, ".??"),
+        (kinds.READ, "/etc/os", "@1", Finding.MISSED, "???"),
         (kinds.READ, "/home/ada/.cache/a", "@1", Finding.MISSED, "..."),
         (kinds.READ, ".git", "@1", Finding.MISSED, "..."),
         (kinds.READ, ".", "1:1@1", Finding.OTHER, "!!!"),
-        (kinds.READ, "/data", "1:1@1", Finding.OTHER, "..."),
+        (kinds.READ, "/data", "1:1@1", Finding.OTHER, "!!!"),
+        (kinds.READ, "/data/a", "1:1@1@other", Finding.OTHER, "!!!"),
+        (kinds.READ, "/data/a", "1:1@1@content", Finding.OTHER, "..."),
+        (kinds.READ, "/etc/os", "1:1@1@other", Finding.OTHER, "..."),
+        (kinds.GLOBBED, "/data", "1@txt", Finding.OTHER, "!!!"),
         (kinds.GLOBBED, ".", "1@txt", Finding.OTHER, "!!!"),
-        (kinds.PACKAGE_READ, ".style", "@1", Finding.MISSED, ".!?"),
-        (kinds.PACKAGE_READ, "/home/ada/.config/tool", "@1", Finding.MISSED, ".!?"),
-        (kinds.PACKAGE_READ, "/home/ada/.config", "@1", Finding.MISSED, ".??"),
+        (kinds.PACKAGE_READ, ".style", "@1", Finding.MISSED, "?!!"),
+        (kinds.PACKAGE_READ, "/home/ada/.config/tool", "@1", Finding.MISSED, "?!?"),
+        (kinds.PACKAGE_READ, "/home/ada/.config", "@1", Finding.MISSED, "???"),
         (kinds.RESPELT, "in/A", "", Finding.RESPELT, "!!!"),
         (kinds.MAYBE_RESPELT, "in/A", "", Finding.RESPELT, "!!!"),
         (kinds.NAMED, "in/a", "@1", Finding.MISSED, "!!!"),
@@ -166,11 +177,11 @@ def test_a_variable_module_or_program_weighs_the_same_for_all_code(kind, subject
         (kinds.NAMED, "/data/new", "1:1@1", Finding.LEFT, "!!!"),
         (kinds.WROTE, "out", "1:1@1", Finding.LEFT, "!!!"),
         (kinds.WROTE, "/data/new", "1:1@1", Finding.LEFT, "!!!"),
-        (kinds.WROTE, "***/new", "1:1@1", Finding.LEFT, ".!!"),
+        (kinds.WROTE, "***/new", "1:1@1", Finding.LEFT, "?!!"),
         (kinds.WROTE, "/data/.state", "1:1@1", Finding.LEFT, "..."),
         (kinds.WROTE, "/only-there/new", "1:1@1", Finding.LEFT, "!!!"),
         (kinds.WROTE, "/home/peer/nltk_data/a", "1:1@1@library", Finding.LEFT, "..!"),
-        (kinds.WROTE, "/data/model", "1:1@1@library", Finding.LEFT, ".!!"),
+        (kinds.WROTE, "/data/model", "1:1@1@library", Finding.LEFT, "?!!"),
         (kinds.WROTE, "out", "1:1@1@library", Finding.LEFT, "!!!"),
         (kinds.WROTE, "/var/log/app/a.log", "1:1@1", Finding.LEFT, "..!"),
         (kinds.WROTE, "/tmp/new", "1:1@1", Finding.LEFT, "..."),
@@ -179,35 +190,34 @@ def test_a_variable_module_or_program_weighs_the_same_for_all_code(kind, subject
     ],
 )
 def test_the_users_data_counts_wherever_it_lies_but_the_machines_own_files_do_not(
-    kind, subject, mark, finding, weights
+    kind, subject, mark, finding, signs
 ):
-    signs = {REMARK: ".", DOUBT: "?", DIFFERENCE: "!"}
     found = [verdict(kind, subject, mark, rules) for rules in (JOB, STAND_IN, DETACHED)]
-    assert {one.finding for one in found} == {finding}
-    assert "".join(signs[one.weight] for one in found) == weights
+    assert {one.finding for one in found if one} <= {finding}
+    assert "".join(sign(kind, subject, mark, rules) for rules in (JOB, STAND_IN, DETACHED)) == signs
 
 
 def test_a_packages_miss_fails_no_dataset_even_under_the_stand_in():
-    assert verdict(kinds.PACKAGE_READ, ".style", "@1", STAND_IN._replace(is_unedited=False)).weight is REMARK
+    assert verdict(kinds.PACKAGE_READ, ".style", "@1", STAND_IN._replace(is_unedited=False)) is None
 
 
 @pytest.mark.parametrize(
-    ("kind", "subject", "mark", "weight"),
+    ("kind", "subject", "mark", "expected"),
     [
-        (kinds.VARIABLE, "SIZE", "", DIFFERENCE),
-        (kinds.VARIABLE, "SIZE", "6", REMARK),
-        (kinds.READ, "in/a", "@1", DIFFERENCE),
-        (kinds.READ, "in/a", "1:1@1@other", REMARK),
+        (kinds.VARIABLE, "SIZE", "", "!"),
+        (kinds.VARIABLE, "SIZE", "6", "."),
+        (kinds.READ, "in/a", "@1", "!"),
+        (kinds.READ, "in/a", "1:1@1@other", "."),
     ],
 )
-def test_whoever_fetches_anothers_job_fails_only_for_what_tasks_have_lacked(kind, subject, mark, weight):
-    assert verdict(kind, subject, mark, Rules(is_guest=True)).weight is weight
+def test_whoever_fetches_anothers_job_fails_only_for_what_tasks_have_lacked(kind, subject, mark, expected):
+    assert sign(kind, subject, mark, Rules(is_guest=True)) == expected
 
 
 @pytest.mark.parametrize(("path", "mark"), [("/data/a", "7:6000000000@1"), ("in/a", "1:1@7")])
 def test_an_equal_inode_shows_the_same_file_or_directory_only_on_this_machine(path, mark):
     assert verdict_on(Notice(kinds.WROTE, path, mark, "laptop"), Laptop(), STAND_IN) is None
-    assert verdict(kinds.WROTE, path, mark).weight is DIFFERENCE
+    assert sign(kinds.WROTE, path, mark) == "!"
 
 
 def test_a_file_that_has_appeared_since_the_jobs_start_is_not_missed():
@@ -215,5 +225,6 @@ def test_a_file_that_has_appeared_since_the_jobs_start_is_not_missed():
     assert verdict(kinds.READ, "in/a", "@1", Rules(began_at_s=6.0)) is not None
 
 
-def test_a_variable_that_only_a_detached_scripts_host_has_does_not_fail_it():
-    assert verdict(kinds.VARIABLE, "THERE", "1", DETACHED).weight is DOUBT
+def test_a_file_outside_the_project_that_has_changed_since_the_jobs_start_is_no_other_copy():
+    signs = [sign(kinds.READ, "/data/a", "1:1@1@other", Rules(began_at_s=start)) for start in (4.0, 6.0)]
+    assert signs == [".", "!"]

@@ -21,7 +21,7 @@ from mapreduce.system.sharing.readonly_paths import readonly_paths, with_readonl
 from mapreduce.system.sharing.working_folder import WorkingFolder
 from mapreduce.tasks.child import shared_folder
 from mapreduce.tasks.noticing import differences, hooks, notices, other_spellings, surroundings
-from mapreduce.tasks.noticing.judge import Rules, Weight, verdicts_on
+from mapreduce.tasks.noticing.judge import Rules, verdicts_on
 from mapreduce.tasks.noticing.observer import Access, Observer, PathUse
 from mapreduce.tasks.noticing.this_machine import ThisMachine
 from mapreduce.tasks.noticing.tool_arguments import tools_arguments
@@ -232,7 +232,7 @@ def test_a_lock_on_a_shared_file_is_a_difference(worker, lock, share, differs):
 
 def differing_variables(lines):
     verdicts = verdicts_on(notices.parsed(lines), ThisMachine(), Rules())
-    return {verdict.notice.subject for verdict in verdicts if verdict.weight is Weight.DIFFERENCE}
+    return {verdict.notice.subject for verdict in verdicts if not verdict.is_guess}
 
 
 def test_a_variable_that_is_each_peers_own_is_not_compared(worker, monkeypatch):

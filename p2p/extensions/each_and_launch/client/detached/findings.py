@@ -12,7 +12,7 @@ the life      variables, and paths that have stayed behind                  what
 `attach`      paths outside the shares, spellings, programs and modules     the one on which it runs
 ============  ============================================================  ===========================
 
-A difference fails the run. Whatever weighs less is a warning.
+A difference fails the run.
 
 A checkpoint may be built on a miss, and the life that resumes from it need not look again. So the `MISSES`
 are noted in the file `MISSES_NAME` of the life's folder, which is saved and restored with the checkpoints.
@@ -36,16 +36,20 @@ from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.noticing import notices as kinds
 from mapreduce.tasks.noticing.differences import both_spellings
-from mapreduce.tasks.noticing.judge import Finding, Rules, Verdict, Weight, verdicts_on
+from mapreduce.tasks.noticing.judge import Finding, Rules, Verdict, verdicts_on
 from mapreduce.tasks.noticing.notices import Notice
 from mapreduce.tasks.noticing.this_machine import ThisMachine, file_mark, from_home, host_name
 
 MISSES_NAME = ".ringreduce-misses"
 NAMES_SHOWN = 5
 OF_VARIABLES = (kinds.VARIABLE, kinds.LIBRARY_VARIABLE, kinds.DEFAULT)
+_WARNINGS = {
+    kinds.ALL_VARIABLES: "the script looks through all variables, and these are not yours: add --env NAME",
+    kinds.OVERFLOW: "the script used too many paths outside its shares to check them all",
+}
 _OF_SHARES = (kinds.LEFT_BEHIND, kinds.EXCLUDED, kinds.LISTED)
 MISSES = (*_OF_SHARES, *OF_VARIABLES, kinds.READ, kinds.PACKAGE_READ, kinds.RESPELT)
-_JUDGED_IN_LIFE = (*_OF_SHARES, *OF_VARIABLES, kinds.UNREACHED, kinds.ALL_VARIABLES, kinds.OVERFLOW)
+_JUDGED_IN_LIFE = (*_OF_SHARES, *OF_VARIABLES, kinds.UNREACHED, *_WARNINGS)
 _OF_PATHS = (Finding.MISSED, Finding.OTHER, Finding.LEFT, Finding.RETURNED)
 _RULES = Rules(has_stand_in=True, is_unedited=True, is_detached=True)
 # Stored files and rows have other names for these kinds.
@@ -116,13 +120,15 @@ def notices_in(file: str) -> list[Notice]:
 
 def failures_in_life(notices: list[Notice], variables: Mapping[str, str]) -> list[str]:
     """Return what is known to fail the run. `variables` is as in `Situation`."""
-    return [text for is_failure, text in _texts(_verdicts_in_life(notices, variables)) if is_failure]
+    return _texts(_verdicts_in_life(notices, variables))
 
 
 def rows_of(notices: list[Notice], variables: Mapping[str, str], owner: str) -> Iterator[Any]:
     """Yield the rows of a life that has ended. `owner` names the script."""
-    for is_failure, text in _texts(_verdicts_in_life(notices, variables)):
-        yield ("failed", os.fsencode(owner), text) if is_failure else ("warning", text)
+    for text in failures_in_life(notices, variables):
+        yield "failed", os.fsencode(owner), text
+    for kind in sorted(_WARNINGS.keys() & {notice.kind for notice in notices}):
+        yield "warning", _WARNINGS[kind]
     if stored := [_stored(notice) for notice in map(_for_attach, notices) if notice]:
         yield "outside", json.dumps([host_name(), stored]).encode()
 
@@ -137,7 +143,7 @@ def command_row(
 
 def _options_for(verdicts: Iterable[Verdict]) -> Options:
     options = Options()
-    for verdict in (one for one in verdicts if one.weight is Weight.DIFFERENCE):
+    for verdict in verdicts:
         subject = verdict.notice.subject
         is_of_system = os.path.isabs(subject) and ThisMachine().is_of_system(subject)
         if verdict.finding is Finding.VARIABLE:
@@ -148,7 +154,7 @@ def _options_for(verdicts: Iterable[Verdict]) -> Options:
 
 
 def judged(data: bytes, *, is_from_here: bool, next_run: NextRun | None = None) -> list[str]:
-    """Return the failures in a row `outside` or `more outside`, and warn of what need not be one.
+    """Return the failures in a row `outside` or `more outside`.
 
     Args:
         is_from_here: The script was detached from this machine.
@@ -161,23 +167,10 @@ def judged(data: bytes, *, is_from_here: bool, next_run: NextRun | None = None) 
             warn(f"the script found no {_listed(missed)} on {plain(host)}; its own machine may have that")
         notices = [notice for notice in notices if notice.kind == kinds.WROTE]
     here = [notice._replace(subject=os.path.expanduser(notice.subject)) for notice in notices]
-    verdicts = list(filter(_is_worth_telling, verdicts_on(here, _Attaching(), _RULES)))
+    verdicts = [one for one in verdicts_on(here, _Attaching(), _RULES) if not one.is_guess]
     if next_run is not None:
         next_run.add(_options_for(verdicts))
-    failures = []
-    for is_failure, text in _texts(verdicts):
-        if is_failure:
-            failures.append(text)
-        else:
-            warn(text)
-    return failures
-
-
-def _is_worth_telling(verdict: Verdict) -> bool:
-    """Each machine has its own caches and environments."""
-    path = verdict.notice.subject
-    machine = _Attaching()
-    return verdict.finding is not Finding.MISSED or machine.is_of_system(path) or machine.is_users_data(path)
+    return _texts(verdicts)
 
 
 def _stored(notice: Notice) -> tuple[str, str, str]:
@@ -210,54 +203,39 @@ def _for_attach(notice: Notice) -> Notice | None:
     return Notice(kinds.READ, subject) if is_missed else None
 
 
-def _texts(verdicts: Iterable[Verdict]) -> Iterator[tuple[bool, str]]:
-    """Yield one message for all verdicts of a sort, and whether it fails the run."""
-    groups: dict[tuple[Finding, bool], list[Verdict]] = defaultdict(list)
+def _texts(verdicts: Iterable[Verdict]) -> list[str]:
+    """Return one message for all verdicts of a sort."""
+    groups: dict[Finding, list[Verdict]] = defaultdict(list)
     for verdict in verdicts:
-        groups[verdict.finding, verdict.weight is Weight.DIFFERENCE].append(verdict)
-    for (finding, is_failure), group in groups.items():
-        yield is_failure, plain(_text_of(finding, group, "" if is_failure else "if that matters, "))
+        groups[verdict.finding].append(verdict)
+    return [plain(f"the script {_text_of(finding, group)}") for finding, group in groups.items()]
 
 
-def _text_of(finding: Finding, verdicts: list[Verdict], hedge: str) -> str:
+def _text_of(finding: Finding, verdicts: list[Verdict]) -> str:
     subjects = list(dict.fromkeys(verdict.notice.subject for verdict in verdicts))
     names = _listed(subjects)
     host = verdicts[0].notice.host or host_name()
-    share = hedge + _add("--share", subjects)
+    share = _add("--share", subjects)
+    as_own = _add("--env", [f"peers:{subject}" for subject in subjects])
     match finding:
-        case Finding.MISSED if any(map(ThisMachine().is_of_system, filter(os.path.isabs, subjects))):
-            text = f"looked for {names}, which this machine has and {host} lacks"
         case Finding.MISSED:
-            text = f"looked for {names}, which exists only on your machine: {share}"
+            return f"looked for {names}, which exists only on your machine: {share}"
         case Finding.EXCLUDED:
-            text = f"looked for {names}, which the setting exclude keeps on your machine"
+            return f"looked for {names}, which the setting exclude keeps on your machine"
         case Finding.RESPELT:
-            text = f"looked for {both_spellings(verdicts[0])}: spell it as its folder does"
+            return f"looked for {both_spellings(verdicts[0])}: spell it as its folder does"
         case Finding.OTHER:
-            text = f"listed {names}, which is shared only in part: {share}"
+            return f"listed {names}, which is shared only in part: {share}"
         case Finding.LEFT | Finding.RETURNED:
-            verb = f"left {names}" if hedge else f"wrote {names}, which has stayed"
-            text = f"{verb} on {host}: {share}"
+            return f"wrote {names}, which has stayed on {host}: {share}"
         case Finding.UNREACHED:
-            text = f"named {names}, but {verdicts[0].notice.mark}"
-        case Finding.VARIABLE if hedge and any(verdict.notice.mark for verdict in verdicts):
-            text = f"found another value of {names} on {host} than you have: {hedge}{_add('--env', subjects)}"
+            return f"named {names}, but {verdicts[0].notice.mark}"
+        case Finding.VARIABLE if any(verdict.notice.mark for verdict in verdicts):
+            return f"found another value of {names} on {host} than you have: if that is meant, {as_own}"
         case Finding.VARIABLE:
-            verb = (
-                f"ran without your variable {names}"
-                if hedge
-                else f"read your variable {names}, which was not sent"
-            )
-            text = f"{verb}: {hedge}{_add('--env', subjects)}"
-        case Finding.ALL_VARIABLES:
-            text = f"looks through all variables, and on {host} these are not yours: {hedge}add --env NAME"
-        case Finding.MODULE:
-            text = f"looked for the optional module {names}, which only one of this machine and {host} has"
-        case Finding.PROGRAM:
-            text = f"needs {names}, which {host} lacks: {hedge}install it on the peers"
-        case Finding.OVERFLOW:
-            text = "used too many paths outside its shares to check them all"
-    return f"the script {text}"
+            return f"read your variable {names}, which was not sent: {_add('--env', subjects)}"
+        case Finding.MODULE | Finding.PROGRAM:
+            return f"needs {names}, which {host} lacks: install it on the peers; if it is optional, {as_own}"
 
 
 def _listed(subjects: Iterable[str]) -> str:

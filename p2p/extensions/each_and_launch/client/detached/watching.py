@@ -28,6 +28,7 @@ from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUs
 from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
 from mapreduce.tasks.noticing.started_programs import is_on_path
 from mapreduce.tasks.noticing.this_machine import file_mark, value_mark
+from mapreduce.tasks.noticing.working_paths import PeersOwnPaths
 from mapreduce.tasks.temporary.entries import join_workers_list
 from p2p.extensions.each_and_launch.client.detached.findings import (
     MISSES,
@@ -96,6 +97,7 @@ class LifeScope:
         self._counts: Counter[str] = Counter()
         self._warned_kinds: set[str] = set()
         self._twins = Twins()
+        self._peers_own = PeersOwnPaths(os.getcwd())
         self._not_users = (*NO_FILES, *(os.path.join(folder, "") for folder in situation.own))
         self._ancestors = self._seen.ancestors
         # By folder, what a listing lacks. As for workers, hidden and excluded files do not count.
@@ -107,9 +109,8 @@ class LifeScope:
 
     def keep(self, kind: str, subject: str, mark: str = "", *, replaces: bool = False) -> None:
         """See `Scope.keep`."""
-        if kind in OF_VARIABLES and (
-            subject not in self._situation.variables or is_peers_own(subject, os.environ)
-        ):
+        is_as_at_home = kind in OF_VARIABLES and subject not in self._situation.variables
+        if is_as_at_home or is_peers_own(subject, os.environ):
             return
         if kind == notices.MODULE and any(map(is_users_file, places_of(subject))):  # it has come along
             return
@@ -181,7 +182,7 @@ class LifeScope:
         match kind:
             case notices.VARIABLE | notices.LIBRARY_VARIABLE | notices.DEFAULT:
                 self._take_variable(kind, subject, mark)
-            case notices.PROGRAM | notices.LIBRARY_PROGRAM if not is_on_path(subject):
+            case notices.PROGRAM if not is_on_path(subject):
                 self.keep(kind, subject, mark, replaces=not mark)
             case notices.MODULE if _is_module_as_here(subject, mark):
                 self.keep(kind, subject, mark)
@@ -213,7 +214,7 @@ class LifeScope:
     def _take_reading(self, kind: str, path: str) -> None:
         notice = self._notice_of(path, Access.LIST if os.path.isdir(path) else Access.LOOK)
         if notice is not None and notice.kind == notices.READ:
-            notice = notice._replace(kind=kind)  # a package's reading weighs less
+            notice = notice._replace(kind=kind)  # a package may only be probing
         self._note(notice)
 
     def _module_left_behind(self, module: str) -> Notice | None:
@@ -247,6 +248,8 @@ class LifeScope:
         if name is None:
             return None
         whole = os.path.abspath(path)
+        if whole in self._peers_own:
+            return None
         writes = access is Access.WRITE
         is_in_folder = is_below(whole, situation.folder)
         if not is_in_folder and any(is_below(name, place) for place in situation.unreached):
