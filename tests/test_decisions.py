@@ -101,7 +101,7 @@ MAY_READ_WORDS = {
     "mapreduce.extensions.backends.spark_backend": "Spark's words",
     "mapreduce.packing.user_code.load_errors": "Python's words",
     "mapreduce.interfaces.sessions.session": "Python's words",
-    "mapreduce.tasks.noticing.hooks": "Python's words",
+    "mapreduce.tasks.access_tracing.hooks": "Python's words",
     "mapreduce.extensions.each_and_launch.receiving": "a shell's words",
     "mapreduce.records.readers.headers": "the words of an input",
     "mapreduce.tasks.starting.interpreter": "the words of /proc",

@@ -25,7 +25,7 @@ from mapreduce.reports.report.job_report import job_report
 from mapreduce.reports.traces.run_summary import FAILURES
 from mapreduce.system.peer_names import named
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.noticing import differences
+from mapreduce.tasks.access_tracing import differences
 from membership.bounds import NodeId
 from p2p.client.connection import Moved
 from p2p.client.job_client import JobClient

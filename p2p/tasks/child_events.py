@@ -20,6 +20,7 @@ from mapreduce.engines.protocol.outcome import Failure, FailureKind
 from mapreduce.errors import Cause, EnvironmentFailed
 from mapreduce.packing.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.system.failpoints import failpoint
+from mapreduce.tasks.access_tracing.notices import merged
 from mapreduce.tasks.common.orders import (
     BlockQuestion,
     CallOrder,
@@ -33,7 +34,6 @@ from mapreduce.tasks.common.orders import (
     TaskSaved,
     is_final,
 )
-from mapreduce.tasks.noticing.notices import merged
 from mapreduce.tasks.parent.child_output import Logged, Printed
 from mapreduce.tasks.parent.child_pool import ChildDied, ChildPool
 from mapreduce.tasks.parent.child_process import Child

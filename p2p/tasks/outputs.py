@@ -32,8 +32,8 @@ from mapreduce.engines.ring.worker.saves import save_number
 from mapreduce.packing.specs.bounds import MAX_MEASURES_BYTES
 from mapreduce.packing.specs.spec import PackedColumn
 from mapreduce.records.shuffle.run_table import RunTable
+from mapreduce.tasks.access_tracing import notices
 from mapreduce.tasks.common.orders import TaskDone, TaskSaved
-from mapreduce.tasks.noticing import notices
 from p2p.storage.entries import WHOLE, Entries, Entry
 from p2p.storage.segments import HEAD_BYTES, EntrySource, OwnFile
 from p2p.storage.store import Store

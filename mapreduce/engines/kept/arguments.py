@@ -16,7 +16,7 @@ from mapreduce.engines.kept.uses import ARGUMENTS, Use, short_digest
 from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.inherited.preamble import setup_in
 from mapreduce.packing.user_code.inherited.watched_arguments import WatchedArguments
-from mapreduce.tasks.noticing import frame_owners, hooks
+from mapreduce.tasks.access_tracing import frame_owners, hooks
 
 _OF_A_BARE_WORKER = ("-c",)
 

@@ -45,15 +45,15 @@ from mapreduce.system.optional_files import names_in, read_in, state_directory
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.shell_words import line_of
 from mapreduce.system.warning_lines import PREFIX
+from mapreduce.tasks.access_tracing import differences
+from mapreduce.tasks.access_tracing.differences import collecting_failures
+from mapreduce.tasks.access_tracing.notices import Notice
 from mapreduce.tasks.caching import projects
 from mapreduce.tasks.caching.cached import FAIL, WAIT, Cached
 from mapreduce.tasks.caching.change_rules import COUNTDOWN_S, MANY_RESULTS, both_ways_on, with_other_spellings
 from mapreduce.tasks.caching.notes import FINISHED, OPENED_BY, STORED_BY, USED_BY, note
 from mapreduce.tasks.caching.result_entries import Summary
 from mapreduce.tasks.caching.result_store import Caches
-from mapreduce.tasks.noticing import differences
-from mapreduce.tasks.noticing.differences import collecting_failures
-from mapreduce.tasks.noticing.notices import Notice
 
 if TYPE_CHECKING:
     from mapreduce.packing.specs.options import RunOptions

@@ -37,6 +37,9 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import is_peers_own
 from mapreduce.system.sharing.lazy_share import current_share
 from mapreduce.system.sharing.paths import is_below
+from mapreduce.tasks.access_tracing import notices
+from mapreduce.tasks.access_tracing.notices import Notice
+from mapreduce.tasks.access_tracing.working_paths import PeersOwnPaths
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.change_rules import KEEP, rule_for_path
 from mapreduce.tasks.caching.client_paths import is_shared
@@ -56,9 +59,6 @@ from mapreduce.tasks.caching.reads import (
     reads_in,
 )
 from mapreduce.tasks.caching.result_entries import Stored
-from mapreduce.tasks.noticing import notices
-from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.working_paths import PeersOwnPaths
 
 _OUR_FOLDER = os.path.join(DEFAULT_KEEP_IN, "")  # What changes there is no edit.
 MAX_ROW_FILES = 20  # Of those that a run has lacked, so many are noted, for the advice of the next.

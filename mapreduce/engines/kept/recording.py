@@ -71,9 +71,9 @@ from mapreduce.plan import LAUNCH_KEEP
 from mapreduce.planned import PlannedJob
 from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.tasks.access_tracing import frame_owners, hooks, surroundings
 from mapreduce.tasks.child.shared_folder import current_folder
 from mapreduce.tasks.common.orders import Order, ReduceOrder, StepSetup
-from mapreduce.tasks.noticing import frame_owners, hooks, surroundings
 
 _READING_SOURCE = frozenset({"inspect", "linecache", "tokenize"})
 _FOR_THE_USER = frame_owners.USER, frame_owners.LIBRARY, frame_owners.UNSURE

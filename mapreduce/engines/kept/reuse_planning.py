@@ -95,7 +95,7 @@ from mapreduce.records.inputs.split_planning import STABLE_TASKS, InputSource
 from mapreduce.records.readers import Csv, JsonLines, Parquet, Text
 from mapreduce.system.difference_rule import catching
 from mapreduce.system.warning_lines import KeepLine, ReuseLine
-from mapreduce.tasks.noticing import differences
+from mapreduce.tasks.access_tracing import differences
 
 _Kept = TypeVar("_Kept", Part, Note)
 _LOST = "a kept part is lost or damaged"

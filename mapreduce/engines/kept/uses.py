@@ -48,7 +48,7 @@ ON_PEER: Final = "on peer"
 """What another peer has used for a divided task. Its state lists the uses; see `uses_on_peer`."""
 DOUBT: Final = "doubt"
 NOTICE: Final = "notice"
-"""Of `mapreduce.tasks.noticing.notices`; it is told again when the task is reused."""
+"""Of `mapreduce.tasks.access_tracing.notices`; it is told again when the task is reused."""
 
 ABSENT: Final = ""
 PRESENT: Final = "present"

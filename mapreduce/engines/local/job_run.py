@@ -553,7 +553,7 @@ class JobRun:
 
     def _on_commit(self, stage: LocalStage, done: TaskDone) -> None:
         if done.notices:
-            from mapreduce.tasks.noticing import differences  # a local job seldom needs it
+            from mapreduce.tasks.access_tracing import differences  # a local job seldom needs it
 
             differences.check(done.notices)
         self.task_committed(stage, done)

@@ -26,6 +26,7 @@ from mapreduce.reports.traces.journal import MAX_FAILURE_CHARS, Journal
 from mapreduce.reports.traces.live import Live, outlook, stage_share, unpack_live
 from mapreduce.reports.traces.run_summary import tallies_of
 from mapreduce.system.masks import Mask
+from mapreduce.tasks.access_tracing import notices
 from mapreduce.tasks.common.orders import (
     MapOrder,
     Order,
@@ -35,7 +36,6 @@ from mapreduce.tasks.common.orders import (
     TaskError,
     TaskProgress,
 )
-from mapreduce.tasks.noticing import notices
 from membership.features import RELEASE
 
 if TYPE_CHECKING:

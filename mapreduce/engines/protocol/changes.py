@@ -108,7 +108,7 @@ from mapreduce.engines.protocol.record import (
 from mapreduce.engines.protocol.tallies import Tally, summed, tally_of
 from mapreduce.plan import MAX_TASKS
 from mapreduce.reports.traces.event_kinds import ROUTINE_KINDS
-from mapreduce.tasks.noticing import notices
+from mapreduce.tasks.access_tracing import notices
 from membership.bounds import NodeId
 
 MAX_ROUTINE_EVENTS = 192

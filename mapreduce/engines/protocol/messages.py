@@ -399,7 +399,7 @@ class AttemptResult(Struct, frozen=True, kw_only=True, array_like=True):
         left_out: These lines describe the first records that the attempt left out
             (`mapreduce.engines.protocol.left_out`).
         measures: They go into the job's trace.
-        notices: They are shown to the user; see `mapreduce.tasks.noticing.notices`.
+        notices: They are shown to the user; see `mapreduce.tasks.access_tracing.notices`.
         uses: It says what a task of a named keep has used (`mapreduce.engines.kept.uses`). None means that
             this is unknown.
         tape: It is set if the output is a tape, because the task was divided.

@@ -264,7 +264,7 @@ class JobRecord(Struct, frozen=True, kw_only=True, array_like=True):
             `p2p.jobs.recovery.pair_rules`.
         deaths: These peers crashed while they held tasks that have not succeeded since.
         on_leader: The next leader adds this to `deaths` if the present leader's peer crashes.
-        notices: They are collected from all winners; see `mapreduce.tasks.noticing.notices`.
+        notices: They are collected from all winners; see `mapreduce.tasks.access_tracing.notices`.
     """
 
     job: JobId

@@ -59,12 +59,8 @@ from mapreduce.system import difference_rule
 from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.failpoints import failpoint
 from mapreduce.system.plain_text import size_text
-from mapreduce.tasks.attempts.machine_errors import machine_error_in
-from mapreduce.tasks.child.exit_work import do_exit_work, has_exit_work
-from mapreduce.tasks.child.shared_folder import current_folder, set_running_call, watch_commands
-from mapreduce.tasks.common.orders import CallOrder, CallReport
-from mapreduce.tasks.noticing.given_paths import GivenPaths, TextRefused
-from mapreduce.tasks.noticing.surroundings import (
+from mapreduce.tasks.access_tracing.given_paths import GivenPaths, TextRefused
+from mapreduce.tasks.access_tracing.surroundings import (
     has_news,
     is_elsewhere,
     note_error,
@@ -73,7 +69,11 @@ from mapreduce.tasks.noticing.surroundings import (
     set_preparing,
     take_notices,
 )
-from mapreduce.tasks.noticing.this_machine import host_name
+from mapreduce.tasks.access_tracing.this_machine import host_name
+from mapreduce.tasks.attempts.machine_errors import machine_error_in
+from mapreduce.tasks.child.exit_work import do_exit_work, has_exit_work
+from mapreduce.tasks.child.shared_folder import current_folder, set_running_call, watch_commands
+from mapreduce.tasks.common.orders import CallOrder, CallReport
 from mapreduce.tasks.starting.memory_limit import memory_limit_bytes
 from mapreduce.tasks.temporary.listing import temporary_files
 

@@ -42,8 +42,8 @@ from mapreduce.records.readers.batches import ListBatch
 from mapreduce.system.optional_files import read_in
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
+from mapreduce.tasks.access_tracing.decoys import mark_unread, read_decoy, with_guard
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing.decoys import mark_unread, read_decoy, with_guard
 
 # In `missing {} | gzip`, the exit code is that of gzip. Bash 4 and later call this for a missing program.
 _HANDLER = {"BASH_FUNC_command_not_found_handle%%": '() { printf %s "$1" >"$EACH_MISSING"; return 127; }'}

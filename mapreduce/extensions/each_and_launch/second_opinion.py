@@ -17,8 +17,8 @@ from signal import Signals
 
 from mapreduce.context import task
 from mapreduce.extensions.streaming.piped_process import CommandFailed
+from mapreduce.tasks.access_tracing.surroundings import is_elsewhere
 from mapreduce.tasks.attempts.machine_errors import machine_error_in
-from mapreduce.tasks.noticing.surroundings import is_elsewhere
 
 ATTEMPTS = 3
 TAIL_BYTES = 500  # of standard error: the program has outlived what it complained of earlier

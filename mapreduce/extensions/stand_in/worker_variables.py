@@ -13,7 +13,7 @@ from functools import cache
 
 from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.plain_text import some_of
-from mapreduce.tasks.noticing import hooks, surroundings
+from mapreduce.tasks.access_tracing import hooks, surroundings
 
 _STARTS = ("wrapped os.system", "wrapped os.posix_spawn", "wrapped subprocess._fork_exec")
 

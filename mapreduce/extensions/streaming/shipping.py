@@ -26,7 +26,7 @@ from mapreduce.records.inputs.streams import open_stored
 from mapreduce.system.exclusions import without_excluded
 from mapreduce.system.optional_files import names_in
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.noticing.decoys import decoys_for
+from mapreduce.tasks.access_tracing.decoys import decoys_for
 
 # Files below these directories are expected on every machine.
 _SYSTEM = ("/bin/", "/dev/", "/etc/", "/lib", "/proc/", "/sbin/", "/sys/", "/usr/")

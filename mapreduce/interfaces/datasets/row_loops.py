@@ -38,7 +38,7 @@ def suits_core(function: object) -> bool:
         function = function.__func__
     if type(function) is not FunctionType:  # between slow built-in calls, no signal or thread would run
         return False
-    # Only our loop's frame shows that a library reads a file for the user (`mapreduce.tasks.noticing.hooks`).
+    # Only our loop's frame shows that a library reads a file for the user (`access_tracing.hooks`).
     file = function.__code__.co_filename
     return not file.startswith("<frozen") and (file.startswith(MAPREDUCE_FOLDER) or is_users_file(file))
 

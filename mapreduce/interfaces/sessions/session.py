@@ -557,7 +557,7 @@ def _needed(message: str, noticed: Options, steps: Collection[PlannedStep]) -> O
     """Return the options for what an error and its job name; none unless a task seems to lack something."""
     # Few errors need these.
     from mapreduce.system.sharing.share_advice import options_for
-    from mapreduce.tasks.noticing.named_needs import options_named_by
+    from mapreduce.tasks.access_tracing.named_needs import options_named_by
 
     variables = _variables_missed(message)
     if not (noticed or variables or re.search(_OF_MISSING_FILE, message)):

@@ -378,7 +378,7 @@ class JobPlan(Struct, frozen=True, kw_only=True, array_like=True):
             `p2p.client.sending.input_contents`.
         lacks_output: The job has a format but no output, so its parts may be meant for a stream.
         known_names: The job publishes without a client, so it fails for what these cannot clear; see
-            `mapreduce.tasks.noticing.possible_lacks`. They are empty for any other job.
+            `mapreduce.tasks.access_tracing.possible_lacks`. They are empty for any other job.
     """
 
     name: Text

@@ -45,7 +45,6 @@ from typing import Any, NamedTuple
 
 from mapreduce.errors import BadValue
 from mapreduce.packing.user_code.by_reference import packed_value
-from mapreduce.packing.user_code.sizing import MAX_OBJECT_BYTES, is_small_and_public
 from mapreduce.packing.user_code.state.bytecode import uses_of
 from mapreduce.packing.user_code.state.definitions import is_imported, is_own, module_of
 from mapreduce.packing.user_code.state.module_sources import is_edited, source_of
@@ -53,6 +52,7 @@ from mapreduce.packing.user_code.state.reach import GlobalName, Reach, reach
 from mapreduce.packing.user_code.state.script_code import replaced_by_program, script_scopes, set_by_program
 from mapreduce.packing.user_code.state.shared_memory import shared_objects
 from mapreduce.packing.user_code.state.variables import differs_from_source, variables_in
+from mapreduce.packing.user_code.trial_pickles import MAX_OBJECT_BYTES, is_small_and_public
 from mapreduce.planned import PlannedJob
 
 _LISTING = ("glob", "iglob", "iterdir", "listdir", "rglob", "scandir", "walk")

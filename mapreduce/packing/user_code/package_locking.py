@@ -117,8 +117,8 @@ def files_for(package: Installed, platform: str, others: list[str] | None, scrat
         return package.paths
     if not package.version or " " in package.release or '"dir_info"' in package.origin:
         raise EnvironmentFailed("it was built here from its source")
-    if package.digest != package.recorded_digest:
-        raise EnvironmentFailed("you have edited its files, and it is compiled for this platform")
+    if (package.digest != package.recorded_digest or package.origin) and not package.is_condas:
+        raise EnvironmentFailed("your copy is compiled for this platform, and is not the index's")
     try:
         fetched = distributions.install(["--no-deps", f"{package.name}=={package.release}"], scratch, host)
     except EnvironmentFailed:

@@ -14,8 +14,8 @@ from contextvars import ContextVar
 from typing import Any, NoReturn
 
 from mapreduce.errors import JobDefinitionError
-from mapreduce.packing.user_code.sizing import is_small_and_public
 from mapreduce.packing.user_code.state.definitions import module_of
+from mapreduce.packing.user_code.trial_pickles import is_small_and_public
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES
 from mapreduce.system.masks import secrets_among
 

@@ -22,6 +22,8 @@ from mapreduce.records.readers.batches import Batch
 from mapreduce.records.readers.line_numbers import LineNumbers
 from mapreduce.records.values.keys import normal_key
 from mapreduce.system.whole_files import discard
+from mapreduce.tasks.access_tracing.notices import WARNING, Notice
+from mapreduce.tasks.access_tracing.surroundings import take_notices
 from mapreduce.tasks.attempts.attempt_calls import AttemptCalls
 from mapreduce.tasks.attempts.attempt_output import check_pair
 from mapreduce.tasks.attempts.column_watch import add_seen_columns, seen_columns
@@ -55,8 +57,6 @@ from mapreduce.tasks.division.task_functions import (
     users_mapper,
 )
 from mapreduce.tasks.division.whole_reasons import Advised, undeclared
-from mapreduce.tasks.noticing.notices import WARNING, Notice
-from mapreduce.tasks.noticing.surroundings import take_notices
 
 # Quick tasks lose this much to their tapes: all of a stage together, and each for a byte of its input.
 STAGE_ALLOWANCE_S = 0.005

@@ -93,7 +93,7 @@ def missing_column_notices() -> list[str]:
 
 def _notice(function: str, name: str, present: Collection[str]) -> str:
     from mapreduce.records.columns.plain_rows import missing_column
-    from mapreduce.tasks.noticing.notices import URGENT, Notice
+    from mapreduce.tasks.access_tracing.notices import URGENT, Notice
 
     text = (
         f"in one task, the rows of {function} have {missing_column(name, present)}. If no row has it, the "

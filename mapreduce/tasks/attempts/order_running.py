@@ -21,6 +21,7 @@ from mapreduce.records.shuffle.run_ranges import encoding_runs
 from mapreduce.reports.traces.sampler import sampler
 from mapreduce.system.masks import secrets_among
 from mapreduce.system.own_secrets import hiding
+from mapreduce.tasks.access_tracing.surroundings import is_elsewhere, take_notices
 from mapreduce.tasks.attempts.attempt import Attempt
 from mapreduce.tasks.attempts.attempt_calls import ParentLink
 from mapreduce.tasks.attempts.outgrown import warn_if_outgrown
@@ -46,7 +47,6 @@ from mapreduce.tasks.common.orders import (
 from mapreduce.tasks.division.tape_files import TapeReader
 from mapreduce.tasks.drawing.global_generators import seeding_for_job
 from mapreduce.tasks.drawing.running_seeds import own_numbers
-from mapreduce.tasks.noticing.surroundings import is_elsewhere, take_notices
 from mapreduce.tasks.ranges.reducing import Cores
 from mapreduce.tasks.starting.memory_limit import use_memory_reserve
 from mapreduce.tasks.state.task_watch import task_watch

@@ -30,10 +30,10 @@ from mapreduce.records.shuffle.run_format import DamagedRun
 from mapreduce.records.values.columns import short_repr
 from mapreduce.system.own_secrets import hidden
 from mapreduce.system.plain_text import size_text
+from mapreduce.tasks.access_tracing.surroundings import hint
 from mapreduce.tasks.attempts.damaged_inputs import explained
 from mapreduce.tasks.attempts.error_lines import error_line, one_line, quietly
 from mapreduce.tasks.common.orders import AnyOrder, MapOrder, SampleOrder, TaskError
-from mapreduce.tasks.noticing.surroundings import hint
 
 if TYPE_CHECKING:
     from mapreduce.tasks.attempts.attempt import Attempt

@@ -31,10 +31,10 @@ from xxhash import xxh3_128_hexdigest
 from mapreduce.system.changes.digest_cache import fast_digest
 from mapreduce.system.changes.stamps import TICK_NS, is_recent
 from mapreduce.system.sharing.paths import is_below
+from mapreduce.tasks.access_tracing import hooks
 from mapreduce.tasks.caching.carried_files import LEFT, NAMED, OUTPUT, RowFile
 from mapreduce.tasks.caching.client_paths import ClientPaths
 from mapreduce.tasks.caching.named_by_rows import is_named_by, texts_in
-from mapreduce.tasks.noticing import hooks
 
 MAX_ROW_FILES = 1_000
 MAX_REMEMBERED = 1_000  # files of earlier rows
@@ -53,7 +53,7 @@ def stamp_of(path: str) -> list[int]:
 
 def has_program(name: str) -> bool:
     """Whether a program is on this process's search path."""
-    from mapreduce.tasks.noticing.started_programs import is_on_path  # local workers start sooner
+    from mapreduce.tasks.access_tracing.started_programs import is_on_path  # local workers start sooner
 
     with hooks.unheard():
         return is_on_path(name)

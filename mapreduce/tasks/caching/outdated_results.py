@@ -28,6 +28,7 @@ from collections.abc import Iterable, Sequence
 from functools import cache
 from typing import Any, NamedTuple
 
+from mapreduce.tasks.access_tracing.surroundings import note_lacked_program, note_lost
 from mapreduce.tasks.caching.cached import Cached
 from mapreduce.tasks.caching.call_files import CallFiles, described, has_program, stamp_of
 from mapreduce.tasks.caching.carried_files import LEFT, NAMED, OUTPUT, PROGRAM, USED, RowFile, files_of
@@ -35,7 +36,6 @@ from mapreduce.tasks.caching.change_rules import KEEP, MANY_RESULTS, REDO, rule_
 from mapreduce.tasks.caching.read_watch import ReadWatch
 from mapreduce.tasks.caching.result_entries import Entry
 from mapreduce.tasks.caching.result_store import Store
-from mapreduce.tasks.noticing.surroundings import note_lacked_program, note_lost
 
 MAX_FRUITLESS = 64  # After so many rows of an earlier release without a file, only a few more are searched.
 MAX_NAMED_FOLDERS = 3

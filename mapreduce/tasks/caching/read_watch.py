@@ -2,7 +2,7 @@
 
 Theory
 ------
-The `Observer` of `mapreduce.tasks.noticing` says what is used, and this is its `Scope`. A use counts
+The `Observer` of `mapreduce.tasks.access_tracing` says what is used, and this is its `Scope`. A use counts
 
 - for all caches, while the job is loaded or its initializer runs, and within a function that has
   `functools.cache`: any function may get what those have built;
@@ -45,6 +45,10 @@ from mapreduce.packing.user_code.code import Code
 from mapreduce.packing.user_code.whose_code import is_installed
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.paths import is_below
+from mapreduce.tasks.access_tracing import frame_owners, hooks, notices
+from mapreduce.tasks.access_tracing.frame_owners import CALLER, owner_of
+from mapreduce.tasks.access_tracing.observer import NO_FILES, Access, Observer, PathUse
+from mapreduce.tasks.access_tracing.other_spellings import first_missing
 from mapreduce.tasks.caching.call_files import RowInFlight, has_program, stamp_of
 from mapreduce.tasks.caching.carried_files import OUTPUT, PROGRAM, USED, RowFile
 from mapreduce.tasks.caching.client_paths import ClientPaths
@@ -72,10 +76,6 @@ from mapreduce.tasks.caching.reads import (
 )
 from mapreduce.tasks.caching.remembered_files import RememberedFiles
 from mapreduce.tasks.calls.call_runners import running_keys
-from mapreduce.tasks.noticing import frame_owners, hooks, notices
-from mapreduce.tasks.noticing.frame_owners import CALLER, owner_of
-from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse
-from mapreduce.tasks.noticing.other_spellings import first_missing
 
 MAX_CALL_FILES = 32  # Further files of a process's calls belong to their rows.
 MAX_NOTED = 200  # notes for each cache, of one kind

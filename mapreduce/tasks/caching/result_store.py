@@ -27,6 +27,7 @@ from mapreduce.plan import CACHE_AWAITED_FILE, CACHE_FULL_FILE, CACHE_SPOOL, CAC
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.access_tracing.hooks import unheard
 from mapreduce.tasks.caching.result_entries import (
     INGREDIENTS_KEY,
     REPLACED,
@@ -38,7 +39,6 @@ from mapreduce.tasks.caching.result_entries import (
 )
 from mapreduce.tasks.caching.result_logs import LOG, LogReader, LogWriter, entry_at
 from mapreduce.tasks.caching.result_tables import TABLE, DamagedTable, Table, entries_of, version_in_name
-from mapreduce.tasks.noticing.hooks import unheard
 
 MIN_FREE_BYTES = 16 << 20
 MAX_RESULT_BYTES = 900 << 20  # a row of SQLite has at most a billion

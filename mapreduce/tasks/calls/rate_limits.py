@@ -31,8 +31,8 @@ from xxhash import xxh64_hexdigest
 
 from mapreduce.context import task
 from mapreduce.instances import step_end
+from mapreduce.tasks.access_tracing.hooks import unheard
 from mapreduce.tasks.calls.current import current_caller
-from mapreduce.tasks.noticing.hooks import unheard
 
 if TYPE_CHECKING:
     from mapreduce.interfaces.datasets.functions import Call

@@ -12,7 +12,7 @@ import pickle
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from mapreduce.tasks.noticing.hooks import unheard
+from mapreduce.tasks.access_tracing.hooks import unheard
 
 
 class StageFiles(NamedTuple):

@@ -24,8 +24,8 @@ from xxhash import xxh3_128_digest
 from mapreduce.errors import BadValue, JobError
 from mapreduce.fragments import MAX_FINISHED_BYTES
 from mapreduce.plan import UNKEPT
+from mapreduce.tasks.access_tracing.hooks import unheard
 from mapreduce.tasks.calls.exact_pickles import ExactPickler, limited_recursion, opened, pickle_of_row
-from mapreduce.tasks.noticing.hooks import unheard
 from mapreduce.tasks.ranges.guards import add_to_counter
 
 Key = tuple[int, bytes]

@@ -32,12 +32,12 @@ from mapreduce.system.annotations import LAZY_ATTRIBUTES
 from mapreduce.system.difference_rule import Difference, report_prevented
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.access_tracing import hooks, surroundings
 from mapreduce.tasks.child.descendants import Descendants
 from mapreduce.tasks.child.shared_folder import adopt_script, current_folder
 from mapreduce.tasks.child.task_files import SharedRuns
 from mapreduce.tasks.common.call_marks import CallMark, mark_path
 from mapreduce.tasks.common.orders import STACK_SIGNAL, StepSetup, crash_path
-from mapreduce.tasks.noticing import hooks, surroundings
 from mapreduce.tasks.starting.imports import Imports
 
 if TYPE_CHECKING:

@@ -50,6 +50,7 @@ from mapreduce.records.values import class_lookup
 from mapreduce.system.failpoints import before_reporting, failpoint, on_hearing, runs_again
 from mapreduce.system.kernel_figures import keep_figures_open
 from mapreduce.system.machine import raise_descriptor_limit
+from mapreduce.tasks.access_tracing import surroundings
 from mapreduce.tasks.attempts.call_batch import end_calls, end_task_of_calls, run_batch
 from mapreduce.tasks.attempts.task_errors import no_debugger
 from mapreduce.tasks.child.child_state import ChildState
@@ -78,7 +79,6 @@ from mapreduce.tasks.common.orders import (
     task_kind,
     unpack_report,
 )
-from mapreduce.tasks.noticing import surroundings
 from mapreduce.tasks.starting import (
     BE_LOCAL_TEMPLATE,
     CALL_MODULES,

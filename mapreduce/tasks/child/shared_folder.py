@@ -22,12 +22,12 @@ from mapreduce.packing.user_code.inherited.preamble import directory_in, shared_
 from mapreduce.system.kept_bytecode import keep_bytecode
 from mapreduce.system.sharing.command_files import NO_FILE, stamp_of
 from mapreduce.system.sharing.path_claims import NO_CALL, Act, Claim, claim
-from mapreduce.tasks.noticing import hooks
+from mapreduce.tasks.access_tracing import hooks
 
 if TYPE_CHECKING:
     from mapreduce.system.sharing.paths import SharedPaths
     from mapreduce.system.sharing.working_folder import WorkingFolder
-    from mapreduce.tasks.noticing.started_programs import Start
+    from mapreduce.tasks.access_tracing.started_programs import Start
 
 
 MAX_APPENDED_NAMES = 100_000
@@ -86,7 +86,7 @@ def install_folder(code: Code, *, is_worker: bool = True) -> None:
         _current.import_shared_modules()
     _listen_for_changes()
     if is_first and view.obstacle:
-        from mapreduce.tasks.noticing.taken_paths import refusing_handlers
+        from mapreduce.tasks.access_tracing.taken_paths import refusing_handlers
 
         _listening.enter_context(hooks.listening(refusing_handlers(_current, code.peers_data or folder)))
 
@@ -115,7 +115,7 @@ def set_running_call(call: tuple[int, int] | None) -> None:
 @cache
 def watch_commands() -> None:
     """From now on, also say which files the command lines of calls name."""
-    from mapreduce.tasks.noticing.started_programs import handlers_for
+    from mapreduce.tasks.access_tracing.started_programs import handlers_for
 
     _listening.enter_context(hooks.listening(handlers_for(partial(_on_start, os.getpid()))))
 

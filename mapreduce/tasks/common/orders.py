@@ -294,7 +294,7 @@ class TaskDone:
         left_out: These lines describe the first records that the attempt has left out
             (`mapreduce.engines.protocol.left_out`).
         measures: They go into the job's trace; see `mapreduce.reports.traces.meter`.
-        notices: They are meant for the user; see `mapreduce.tasks.noticing.notices`.
+        notices: They are meant for the user; see `mapreduce.tasks.access_tracing.notices`.
         uses: These packed lists record what the attempt has used; see `mapreduce.engines.kept.uses`. It is
             None if there is no record.
         offset: It says where a part begins in a shared file.

@@ -16,7 +16,7 @@ from mapreduce.packing.user_code.state.call_arguments import WrittenCall, calls_
 from mapreduce.packing.user_code.state.definitions import is_imported
 from mapreduce.packing.user_code.state.reach import reach
 from mapreduce.packing.user_code.whose_code import is_users_module, names_of
-from mapreduce.tasks.noticing.hooks import unheard
+from mapreduce.tasks.access_tracing.hooks import unheard
 
 
 def has_only_bare_seeds(functions: Iterable[object]) -> bool:

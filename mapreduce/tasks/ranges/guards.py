@@ -22,7 +22,7 @@ from operator import index
 from typing import Any, NoReturn
 
 from mapreduce.context import TaskContext, task
-from mapreduce.tasks.noticing.hooks import is_unheard
+from mapreduce.tasks.access_tracing.hooks import is_unheard
 
 # Exit codes of a copy.
 FAILED = 1

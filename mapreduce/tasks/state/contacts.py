@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from functools import cache
 from typing import Any
 
-from mapreduce.tasks.noticing.frame_owners import LIBRARY, USER
-from mapreduce.tasks.noticing.hooks import asker, is_unheard
+from mapreduce.tasks.access_tracing.frame_owners import LIBRARY, USER
+from mapreduce.tasks.access_tracing.hooks import asker, is_unheard
 
 # Calls that read more files between two looks read the files of their rows.
 MOST_FILES = 256

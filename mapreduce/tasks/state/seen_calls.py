@@ -16,7 +16,7 @@ from functools import cached_property
 from typing import Any
 
 from mapreduce.packing.user_code.state.definitions import module_of
-from mapreduce.tasks.noticing.hooks import unheard
+from mapreduce.tasks.access_tracing.hooks import unheard
 from mapreduce.tasks.state.plain_data import Sort, leaves_of, sort_of
 
 SAMPLED_THINGS = 64  # of a new value

@@ -16,7 +16,7 @@ from mapreduce.records.outputs.staging import PROBE, StagedPart, Staging, stage
 from mapreduce.records.outputs.styles import style_of
 from mapreduce.system.warning_lines import outlets
 from mapreduce.system.work_directory import WorkDirectory
-from mapreduce.tasks.noticing.possible_lacks import objection
+from mapreduce.tasks.access_tracing.possible_lacks import objection
 from p2p.client.job_client import JobClient
 from p2p.client.jobs import JobHandle
 from p2p.client.receiving.direct_outputs import staged_name, storage_of, write_result

@@ -48,7 +48,7 @@ from mapreduce.records.outputs.staging import StagedPart, Staging, Storage
 from mapreduce.records.outputs.styles import PARQUET, UPDATING, Style
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import PREFIX, warn
-from mapreduce.tasks.noticing.known_names import known_names
+from mapreduce.tasks.access_tracing.known_names import known_names
 from p2p.client.receiving.delivery_client import SILENT, DeliveryClient
 from p2p.client.receiving.download import Download
 from p2p.errors import PeerError, RequestRefused

@@ -39,7 +39,7 @@ from mapreduce.reports.report.waits import Wait, wait_line
 from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.plain_text import size_text
 from mapreduce.system.warning_lines import DelayLine
-from mapreduce.tasks.noticing.masked_paths import note_sent
+from mapreduce.tasks.access_tracing.masked_paths import note_sent
 from p2p.client.job_client import JobClient
 from p2p.messages.jobs import Submitted
 from p2p.reasons import LOST

@@ -113,7 +113,7 @@ class GivenInputs:
             self._promise_output(str(options["output"]))
 
     def _promise_output(self, name: str) -> None:
-        from mapreduce.tasks.noticing.known_names import known_names
+        from mapreduce.tasks.access_tracing.known_names import known_names
         from p2p.client.receiving.direct_outputs import promised_output
 
         if not output_style(self._options).table_mode:

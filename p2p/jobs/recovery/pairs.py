@@ -35,7 +35,7 @@ from mapreduce.engines.protocol.outcome import EventRecord
 from mapreduce.engines.protocol.record import MAX_EVENTS, JobRecord
 from mapreduce.engines.ring.leader.job_endings import dissolve_of
 from mapreduce.engines.ring.worker.worker import Worker
-from mapreduce.tasks.noticing import notices
+from mapreduce.tasks.access_tracing import notices
 from membership.bounds import NodeId
 from membership.consensus.acceptor_id import AcceptorId
 from membership.consensus.messages import Accept, Birth, Hearing, Heartbeat

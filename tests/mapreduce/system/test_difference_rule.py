@@ -22,9 +22,9 @@ from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.sharing import share_errors
 from mapreduce.system.sharing.lazy_share import LazyShare
 from mapreduce.system.sharing.share_advice import options_for
-from mapreduce.tasks.noticing import differences, notices
-from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.this_machine import value_mark
+from mapreduce.tasks.access_tracing import differences, notices
+from mapreduce.tasks.access_tracing.notices import Notice
+from mapreduce.tasks.access_tracing.this_machine import value_mark
 
 START = "ringreduce python --share ."
 

@@ -25,13 +25,13 @@ from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.sharing.readonly_paths import readonly_paths
 from mapreduce.system.sharing.share_advice import options_for
 from mapreduce.system.warning_lines import forget_warnings
+from mapreduce.tasks.access_tracing import hooks, notices, surroundings
+from mapreduce.tasks.access_tracing.decoys import with_guard
+from mapreduce.tasks.access_tracing.judge import Rules, verdict_on, verdicts_on
+from mapreduce.tasks.access_tracing.missed_keys import MissedKeys
+from mapreduce.tasks.access_tracing.this_machine import ThisMachine
+from mapreduce.tasks.access_tracing.worker_scope import WorkerScope
 from mapreduce.tasks.caching.local_caches import LocalCaches
-from mapreduce.tasks.noticing import hooks, notices, surroundings
-from mapreduce.tasks.noticing.decoys import with_guard
-from mapreduce.tasks.noticing.judge import Rules, verdict_on, verdicts_on
-from mapreduce.tasks.noticing.missed_keys import MissedKeys
-from mapreduce.tasks.noticing.this_machine import ThisMachine
-from mapreduce.tasks.noticing.worker_scope import WorkerScope
 from mapreduce.tasks.temporary import script_start
 from p2p.extensions.each_and_launch.cli.each import _without_keys
 from p2p.extensions.each_and_launch.cli.launch import matches_of

@@ -14,11 +14,11 @@ from mapreduce.engines.kept.noted_lacks import Lack, lacks_in
 from mapreduce.engines.protocol.outcome import JobStatus, StageKind
 from mapreduce.engines.protocol.record import JobRecord, StageRecord, Tape, TapeRows
 from mapreduce.reports.traces.live import Live, unpack_live
+from mapreduce.tasks.access_tracing.notices import NO_DOTENV, Notice, parsed
 from mapreduce.tasks.caching import notes, projects, reads
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.caching.result_entries import entry_of
 from mapreduce.tasks.caching.result_tables import write_table
-from mapreduce.tasks.noticing.notices import NO_DOTENV, Notice, parsed
 from membership.bounds import NodeId
 from p2p.messages.jobs import AskJobs, JobRow
 from p2p.messages.leader_worker import pack_record, unpack_record

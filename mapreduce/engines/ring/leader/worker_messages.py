@@ -41,7 +41,7 @@ from mapreduce.engines.ring.leader.workers import PeerState, PeerStates
 from mapreduce.engines.ring.replicas.output_tracker import OutputTracker
 from mapreduce.errors import Cause, ShareFailed
 from mapreduce.plan import task_name
-from mapreduce.tasks.noticing.possible_lacks import objection
+from mapreduce.tasks.access_tracing.possible_lacks import objection
 from membership.bounds import NodeId
 from membership.view import View
 

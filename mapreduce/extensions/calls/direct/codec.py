@@ -50,7 +50,7 @@ class BatchReader:
         if report.cut:
             events.append(Cut(self._batch, report.cut))
         if notices := [line for line in report.notices if line not in (AS_NEW, STATE_KEPT, HOLDS_FILES)]:
-            from mapreduce.tasks.noticing import differences  # a local pool seldom needs it
+            from mapreduce.tasks.access_tracing import differences  # a local pool seldom needs it
 
             differences.tell(notices)
         if report.is_last:

@@ -36,8 +36,8 @@ from mapreduce.extensions.calls.objects.questions import (
 from mapreduce.packing.user_code.pickles import opened
 from mapreduce.records.values.pickled import pickle_of
 from mapreduce.system.warning_lines import warn
+from mapreduce.tasks.access_tracing import hooks
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks
 
 _known = WeakValueDictionary[int, Any]()  # by number: in the script the objects, in a worker their handles
 

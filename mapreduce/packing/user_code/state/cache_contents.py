@@ -21,13 +21,13 @@ from typing import Any
 from weakref import WeakKeyDictionary
 
 from mapreduce.packing.user_code.decorated import table_of
-from mapreduce.packing.user_code.sizing import small_pickle
 from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS, Path, uses_of
 from mapreduce.packing.user_code.state.definitions import is_own, module_of
 from mapreduce.packing.user_code.state.heap import PLAIN
 from mapreduce.packing.user_code.state.reach import GlobalName, Reach
 from mapreduce.packing.user_code.state.script_code import Scope, script_scopes
 from mapreduce.packing.user_code.state.variables import wrapped
+from mapreduce.packing.user_code.trial_pickles import small_pickle
 
 _Call = tuple[tuple[Any, ...], dict[str, Any]]
 _MAY_WRAP = (_lru_cache_wrapper, FunctionType, staticmethod, classmethod)

@@ -39,7 +39,7 @@ from mapreduce.system.sharing.readonly_paths import configured_readonly
 from mapreduce.system.sharing.share_advice import options_for
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.noticing.this_machine import is_users_data, value_mark
+from mapreduce.tasks.access_tracing.this_machine import is_users_data, value_mark
 from p2p.cli.jobs.following import FollowOptions
 from p2p.cli.jobs.submit import run_on_swarm
 from p2p.client.amending import amend_launch

@@ -330,7 +330,7 @@ def _without_keys(
     side_files: dict[str, str], of_packages: Iterable[str], matched: Iterable[str], asked_for: Iterable[str]
 ) -> dict[str, str]:
     """Put decoys in place of the key files that the user has not named; see `Mentions`."""
-    from mapreduce.tasks.noticing.decoys import decoys_for
+    from mapreduce.tasks.access_tracing.decoys import decoys_for
 
     unasked = side_files.keys() - _side_files(asked_for).keys()
     if key := min(unasked.intersection(_side_files(matched)), default=""):  # any program may read it

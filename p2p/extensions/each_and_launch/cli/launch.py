@@ -55,7 +55,7 @@ from mapreduce.system.sharing.paths import (
 from mapreduce.system.sharing.patterns import up_to_hidden
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.noticing.decoys import as_side_files
+from mapreduce.tasks.access_tracing.decoys import as_side_files
 from p2p.cli.jobs.following import FollowOptions
 from p2p.cli.jobs.submit import follow_options, run_on_swarm, submit
 from p2p.cli.options import key_source

@@ -18,12 +18,12 @@ from mapreduce.system import difference_rule
 from mapreduce.system.machine_variables import PEERS_OWN
 from mapreduce.system.sharing.lazy_share import planning_with
 from mapreduce.system.sharing.paths import shared_paths
+from mapreduce.tasks.access_tracing import differences, notices
+from mapreduce.tasks.access_tracing.notices import Notice
+from mapreduce.tasks.access_tracing.this_machine import value_mark
 from mapreduce.tasks.caching import read_watch
 from mapreduce.tasks.caching.change_rules import MANY_RESULTS
 from mapreduce.tasks.caching.local_caches import LocalCaches
-from mapreduce.tasks.noticing import differences, notices
-from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.this_machine import value_mark
 from tests.mapreduce.interfaces.datasets.test_cached_stages import Elsewhere
 from tests.mapreduce.tasks.caching.test_read_watch import Source, in_library
 

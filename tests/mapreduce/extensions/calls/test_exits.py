@@ -46,11 +46,10 @@ def test_terminate_runs_no_exit_handler_and_cuts_a_slow_exit_short(tmp_path: Pat
 
 
 @pytest.mark.slow
-def test_an_endless_thread_is_killed_at_the_limit_with_a_warning() -> None:
-    told: list[str] = []
-    with rr.Executor(1, on="local", exit_timeout_s=0.01, on_message=told.append) as executor:
+def test_an_endless_thread_is_killed_at_the_limit_and_fails_the_pool() -> None:
+    failing = pytest.raises(rr.ShareFailed, match="raise exit_timeout_s")
+    with failing, rr.Executor(1, on="local", exit_timeout_s=0.01) as executor:
         executor.submit(lambda: threading.Thread(target=threading.Event().wait).start())
-    assert [text for text in told if text.startswith("warning") and "raise exit_timeout_s" in text]
 
 
 @pytest.mark.slow

@@ -112,7 +112,7 @@ def test_a_pool_runs_here_if_it_seeks_a_program_that_workers_lack(
     ("before", "between", "expression", "named"),
     [
         ("os.environ['MODE'] = 'on'", "", "os.system('true') + 8", "MODE"),
-        ("import xxhash", "", "len(xxhash.xxh3_64_digest(path.encode()))", "labels/a"),
+        ("import xxhash", "", "len(xxhash.xxh3_64_digest(path.encode()))", ""),
         (
             "import sqlite3",
             "sqlite3.register_adapter(complex, str)",

@@ -19,7 +19,7 @@ from mapreduce.extensions.stand_in.first_call import rehearse
 from mapreduce.extensions.stand_in.wrapping import FirstCall, PoolRequest, RunsHere
 from mapreduce.system import difference_rule
 from mapreduce.system.sharing.lazy_share import LazyShare
-from mapreduce.tasks.noticing.notices import VARIABLE, Notice
+from mapreduce.tasks.access_tracing.notices import VARIABLE, Notice
 
 
 class Answer:

@@ -321,9 +321,9 @@ def test_without_a_reducer_the_environment_counts_no_reduce_tasks() -> None:
     assert run(*mapper, "-reducer", "NONE", "-numReduceTasks", "3") == [b"0\n"]
 
 
-def test_a_linked_subdirectory_warns_and_can_be_named(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_linked_subdirectory_travels_unless_it_leads_in_a_circle() -> None:
     write({"in": b"a\n", "data/one": b"1\n", "other/two": b"2\n"})
     os.symlink("../other", "data/link")
-    assert run("-files", "data", "-mapper", "ls data/") == [b"one\n"]
-    assert "data/link#data/link" in capsys.readouterr().err
-    assert run("-files", "data,data/link#data/link", "-mapper", "ls data/link") == [b"two\n"]
+    os.symlink("../data", "other/back")
+    for files in ("data", "data,data/link#data/link"):
+        assert run("-files", files, "-mapper", "cat data/link/two data/one") == [b"2\n1\n"]

@@ -70,16 +70,16 @@ def test_a_block_that_cannot_be_followed_is_refused(block: str, complaint: str) 
 
 @pytest.mark.usefixtures("index")
 @pytest.mark.parametrize("wanted", ["pluggy>999", "ringreduce>999", "no requirement"])
-def test_a_job_whose_block_cannot_be_followed_gets_the_installed_packages_and_one_warning(
-    wanted: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_a_job_whose_block_cannot_be_followed_is_refused(
+    wanted: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def offline(*_arguments: object) -> None:
         raise EnvironmentFailed("no network")
 
     monkeypatch.setattr("mapreduce.packing.user_code.distributions.install", offline)
     (tmp_path / "job.py").write_text(f"# /// script\n# dependencies = ['{wanted}']\n# ///\n")
-    assert [of_file(str(tmp_path / "job.py")) for _ in range(2)] == [Environment()] * 2
-    assert capsys.readouterr().err.count("the block is ignored") == 1
+    with pytest.raises(JobDefinitionError, match="script block"):
+        of_file(str(tmp_path / "job.py"))
 
 
 def test_a_module_has_the_version_of_its_distribution_whatever_that_is_called() -> None:

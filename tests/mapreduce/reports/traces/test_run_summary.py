@@ -23,8 +23,8 @@ from mapreduce.reports.traces.journal import Journal
 from mapreduce.reports.traces.run_summary import SAFE_PREFIX, run_summary
 from mapreduce.reports.traces.trace import JobSummary
 from mapreduce.system.masks import Mask
+from mapreduce.tasks.access_tracing import notices
 from mapreduce.tasks.common.orders import TaskDone
-from mapreduce.tasks.noticing import notices
 
 
 def fields(number: int, state: str, **more: Any) -> dict[str, Any]:

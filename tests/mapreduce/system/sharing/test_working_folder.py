@@ -25,8 +25,8 @@ from mapreduce.system.masks import Mask
 from mapreduce.system.sharing.paths import SharedPaths
 from mapreduce.system.sharing.worker_files import NOTES
 from mapreduce.system.sharing.working_folder import WorkingFolder
+from mapreduce.tasks.access_tracing import hooks
 from mapreduce.tasks.child import shared_folder
-from mapreduce.tasks.noticing import hooks
 
 PROJECT = "/home/ada/album"
 

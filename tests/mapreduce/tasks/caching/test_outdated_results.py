@@ -13,11 +13,11 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.engines.kept import cached_runs
+from mapreduce.tasks.access_tracing import differences, notices
 from mapreduce.tasks.caching import cached_calls, call_files, outdated_results, read_watch
 from mapreduce.tasks.caching.client_paths import ClientPaths
 from mapreduce.tasks.caching.local_caches import LocalCaches
 from mapreduce.tasks.calls.stage_files import StageFiles
-from mapreduce.tasks.noticing import differences, notices
 from tests.mapreduce.interfaces.datasets.test_cached_edits import Run
 from tests.mapreduce.interfaces.datasets.test_cached_stages import calls, paid
 from tests.mapreduce.tasks.caching.test_read_watch import cached, write

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mapreduce.context import TaskContext, task
-from mapreduce.tasks.noticing.hooks import listening
+from mapreduce.tasks.access_tracing.hooks import listening
 from mapreduce.tasks.ranges.state import State, Unverifiable, shared_digest
 
 HEAD = """

@@ -51,26 +51,27 @@ def leave_open(path: Path) -> int:
 
 
 def test_a_worker_of_jobs_stays_if_a_flush_completes_its_files(tmp_path: Path) -> None:
-    told: list[str] = []
-    options = {"on_trace": id, "on_message": told.append, "exit_timeout_s": 0.2}
-    with rr.LocalSwarm(peers=1, slots=1) as ring, rr.Executor(on=ring, **options) as executor:
+    options = {"on_trace": id, "exit_timeout_s": 0.2}
+    with rr.LocalSwarm(peers=1, slots=1) as ring:
+        executor = rr.Executor(on=ring, **options)
         pids = [executor.submit(leave_open, tmp_path / name).result() for name in ("a", "b.gz", "c")]
         assert (
             (tmp_path / "c").read_bytes() == gzip.decompress((tmp_path / "b.gz").read_bytes()) == b"whole\n"
         )
         assert pids[0] == pids[1] != pids[2]
-        executor.submit(lambda: threading.Thread(target=threading.Event().wait).start()).result()
-    assert [text for text in told if "raise exit_timeout_s" in text]
+        with pytest.raises(rr.ShareFailed, match="raise exit_timeout_s"), executor:
+            executor.submit(lambda: threading.Thread(target=threading.Event().wait).start()).result()
 
 
-def test_terminate_kills_and_the_limit_warns(shared_ring: rr.Swarm, tmp_path: Path) -> None:
+def test_terminate_kills_and_the_limit_fails(shared_ring: rr.Swarm, tmp_path: Path) -> None:
     late = tmp_path / "late"
     with rr.Pool(on=shared_ring) as pool:
         pid = pool.apply(lambda: atexit.register(late.touch) and os.getpid())
-    told: list[str] = []
-    with rr.Executor(on=shared_ring, exit_timeout_s=0.01, on_message=told.append) as executor:
+    with (
+        pytest.raises(rr.ShareFailed, match="raise exit_timeout_s"),
+        rr.Executor(on=shared_ring, exit_timeout_s=0.01) as executor,
+    ):
         executor.submit(lambda: threading.Thread(target=threading.Event().wait).start())
-    assert [text for text in told if "raise exit_timeout_s" in text]
     assert not late.exists()
     with pytest.raises(ProcessLookupError):
         os.kill(pid, 0)

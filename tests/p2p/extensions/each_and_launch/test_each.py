@@ -163,8 +163,11 @@ def test_the_file_beside_an_input_is_named_with_the_option_that_sends_it(
 
 
 @pytest.mark.slow
-def test_a_command_that_lists_the_folder_of_its_file_is_warned(ringreduce: Run) -> None:
-    assert "has listed its file's folder" in ringreduce("each", "ls $(dirname {})", "in", "--local").stderr
+def test_a_command_that_lists_the_folder_of_its_file_fails_until_it_has_that_folder(ringreduce: Run) -> None:
+    command = ("each", "ls $(dirname {})", "in/a", "--local")
+    done = ringreduce(*command)
+    assert (done.returncode, "no other file: add --side-file in" in done.stderr) == (1, True)
+    assert ringreduce(*command, "--side-file", "in").stdout == "a\nb\nc\n"
 
 
 def test_a_named_file_that_is_replaced_by_one_of_the_same_size_and_time_is_another_version() -> None:
@@ -226,10 +229,17 @@ def test_a_private_file_stays_private_and_names_with_an_underscore_need_a_choice
 
 
 @pytest.mark.slow
-def test_folders_and_the_files_of_scripts_that_stay_behind_are_named(ringreduce: Run) -> None:
-    Path("tool.sh").write_text("# in/b\ntest -f in/c")
-    assert "warning: in/c is named" in ringreduce("each", "sh tool.sh || :", "in/a", "--local").stderr
+def test_files_that_a_script_names_or_matches_travel_but_key_files_do_not(
+    ringreduce: Run, where: tuple[str, ...]
+) -> None:
+    Path("rules").mkdir()
+    for name in ("skip.lst", "rules/1", "other", "server.pem"):
+        Path(name).write_text(f"{name}\n")
+    Path("tool.sh").write_text("# in/b\ncat in/c *.lst rules/*; ls in; test -f 'server.pem'")
+    assert ringreduce("each", "sh tool.sh", "in/a", *where).stdout == "c\nskip.lst\nrules/1\na\nc\n"
     assert "in" in mentions_of("test -d in").unsent
+    Path("tool.sh").write_text("cat server.pem")
+    assert ringreduce("each", "sh tool.sh", "in/a", *where).returncode == (where != ("--local",))
 
 
 @pytest.mark.slow

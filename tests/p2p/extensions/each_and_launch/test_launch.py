@@ -206,7 +206,7 @@ except OSError:
     print("no input")
 """
     files = {"bin/run.py": script, "restart.py": "mine", "bin/beside.py": save, "src/project/model.py": save}
-    files |= dict.fromkeys(["a.txt", "b.txt", "c.txt", "d/e.txt", "results/old.txt", "f/g/h"], "")
+    files |= dict.fromkeys(["a.txt", "b.txt", "c.txt", "d/e.txt", "results/old.dat", "f/g/h"], "")
     for name, text in (files | {"src/project/__init__.py": ""}).items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text)
@@ -221,17 +221,41 @@ except OSError:
 
 
 @pytest.mark.slow
-def test_links_among_inputs_deep_patterns_and_files_above_the_directory_are_told(command: Run) -> None:
+@pytest.mark.parametrize(
+    ("line", "remedy"),
+    [
+        ("os.path.exists('stop.txt')", "--input stop.txt"),
+        ("os.path.exists('rules/' + 'a')", "--input rules"),
+        ("os.getenv('STAGE')", "--env STAGE"),
+        ("print('stop.txt', 'STAGE')", ""),
+    ],
+)
+def test_a_script_fails_if_it_misses_what_it_names(
+    command: Run, monkeypatch: pytest.MonkeyPatch, line: str, remedy: str
+) -> None:
+    Path("rules").mkdir()
+    for name in ("stop.txt", "rules/a"):
+        Path(name).touch()
+    monkeypatch.setenv("STAGE", "final")
+    Path("script.py").write_text(f"import os\ntry: {line}\nexcept Exception: pass")
+    done = command("launch", "script.py")
+    assert (done.returncode, f"was not sent; add {remedy}" in done.stderr) == (bool(remedy), bool(remedy))
+
+
+@pytest.mark.slow
+def test_links_among_inputs_stay_and_deep_patterns_and_files_above_the_directory_are_told(
+    command: Run,
+) -> None:
     for name in ("data/monday/rows", "raw/2024/a.csv", "raw/2024/b.tsv"):
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).touch()
     Path("data/latest").symlink_to("monday")
     source = "from pathlib import Path\nPath().rglob('*.csv'), '**/*.tsv'\nPath('../../../../score').touch()"
-    Path("script.py").write_text(source)
+    Path("script.py").write_text(f"{source}\nprint(Path('data/latest').readlink())")
     done = command("launch", "script.py", "data")
     told = done.stderr
     assert done.returncode == 1
-    assert "links arrive as copies, so files may be read twice: data/latest" in told
+    assert (done.stdout, "links arrive" in told) == ("monday\n", False)
     assert "names raw/2024/a.csv, raw/2024/b.tsv, which" in told
     assert "../../../../score is lost: it is above the working directory" in told
 

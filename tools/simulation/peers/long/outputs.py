@@ -17,7 +17,7 @@ from typing import Any
 
 from mapreduce import Job
 from mapreduce.packing.user_code.code import Code
-from mapreduce.tasks.noticing import known_names
+from mapreduce.tasks.access_tracing import known_names
 from p2p.client.files import FileClient
 from p2p.client.receiving import direct_outputs, ring_outputs
 from p2p.client.receiving.delivery_process import deliver

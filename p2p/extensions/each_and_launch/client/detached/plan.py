@@ -61,7 +61,7 @@ class Plan:
         items: A life starts with these paths. Each folder precedes its content.
         left_behind: These names in those folders were not sent.
         variables: These variables are sent without being asked for. No secret is among them.
-        variable_marks: They describe the user's environment; see `mapreduce.tasks.noticing.this_machine`.
+        variable_marks: They describe the user's environment; see `access_tracing.this_machine`.
     """
 
     format: int = FORMAT

@@ -2,7 +2,7 @@
 
 A *life* is one attempt to run the script on a peer.
 
-The observer is that of workers (`mapreduce.tasks.noticing.observer`). The script's own workers lack what the
+The observer is that of workers (`access_tracing.observer`). The script's own workers lack what the
 life lacks, so their notices come here too.
 
 Looks at files, and appends to one.
@@ -22,13 +22,13 @@ from mapreduce.system.machine_variables import is_peers_own
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.paths import SharedPaths, is_below, relative_to, with_parents
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.noticing import differences, hooks, listings, notices
-from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.observer import NO_FILES, Access, Observer, PathUse, Whose
-from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
-from mapreduce.tasks.noticing.started_programs import is_on_path
-from mapreduce.tasks.noticing.this_machine import file_mark, value_mark
-from mapreduce.tasks.noticing.working_paths import PeersOwnPaths
+from mapreduce.tasks.access_tracing import differences, hooks, listings, notices
+from mapreduce.tasks.access_tracing.notices import Notice
+from mapreduce.tasks.access_tracing.observer import NO_FILES, Access, Observer, PathUse, Whose
+from mapreduce.tasks.access_tracing.other_spellings import Twins, first_missing
+from mapreduce.tasks.access_tracing.started_programs import is_on_path
+from mapreduce.tasks.access_tracing.this_machine import file_mark, value_mark
+from mapreduce.tasks.access_tracing.working_paths import PeersOwnPaths
 from mapreduce.tasks.temporary.entries import join_workers_list
 from p2p.extensions.each_and_launch.client.detached.findings import (
     MISSES,
@@ -296,7 +296,7 @@ class LifeScope:
             return
         kind, subject, mark, _ = notice
         earlier = self._noted.get((kind, subject))
-        if earlier is not None and (earlier == mark or not replaces):
+        if earlier is not None and (earlier == mark or not (replaces or earlier == notices.FILLED)):
             return
         situation = self._situation
         failures = failures_in_life([notice], situation.variables)
@@ -306,7 +306,8 @@ class LifeScope:
         self._noted[kind, subject] = mark
         self._counts[kind] += 1
         append(situation.misses_file if kind in MISSES else situation.file, notice)
-        if failures and kind not in self._warned_kinds and sys.stderr is not None:
+        may_be_filled = kind == notices.LIBRARY_VARIABLE  # by that library, in a moment
+        if failures and not may_be_filled and kind not in self._warned_kinds and sys.stderr is not None:
             self._warned_kinds.add(kind)
             with suppress(OSError, ValueError):  # the script's end may be days away
                 warn(failures[0])

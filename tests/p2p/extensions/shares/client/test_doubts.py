@@ -141,12 +141,23 @@ def test_retry_removes_the_temporary_file_of_its_lost_attempt(laptop):
     assert (os.listdir(laptop.out), laptop.error) == (["x"], "")
 
 
-@pytest.mark.parametrize(("names", "left"), [(["c81d"], ["out/3fa2"]), (["next", "3fa2"], [])])
+@pytest.mark.parametrize(("names", "left"), [(["c81d"], [("out/3fa2", True)]), (["next", "3fa2"], [])])
 def test_file_of_a_lost_task_is_left_over_unless_its_retry_writes_it(laptop, names, left):
     laptop.harvest(A, task(3), file("out/3fa2", "rows"))
     for name in names:
         laptop.harvest(B, task(3, 2), file(f"out/{name}", "rows"))
     assert list(laptop.ledger.leftovers(list(laptop.destination.retries.values()))) == left
+
+
+@pytest.mark.parametrize(
+    ("name", "is_left"), [("9b1deb4d3b7d4bad9bdd2b0d7b3dcb6d-0", True), ("monday", False)]
+)
+def test_file_that_may_be_a_finished_calls_is_left_over_only_if_its_name_is_random(laptop, name, is_left):
+    laptop.harvest(A, batch(1), file(f"out/{name}", "rows"))
+    laptop.retry(lost=1, retry=2, finished_calls=1)
+    laptop.harvest(B, batch(2), file("out/other", "rows"))
+    left = laptop.ledger.leftovers(list(laptop.destination.retries.values()))
+    assert list(left) == [(f"out/{name}", False)] * is_left
 
 
 def test_retry_that_chooses_a_new_name_warns_of_a_file_that_may_be_a_finished_calls(laptop):

@@ -24,9 +24,9 @@ from mapreduce.extensions.calls.objects.registry import Registry
 from mapreduce.extensions.stand_in import first_call
 from mapreduce.extensions.stand_in.first_call import Counters
 from mapreduce.extensions.stand_in.wrapping import FirstCall, PoolRequest
+from mapreduce.tasks.access_tracing import surroundings
+from mapreduce.tasks.access_tracing.given_paths import GivenPaths, TextRefused
 from mapreduce.tasks.child import shared_folder
-from mapreduce.tasks.noticing import surroundings
-from mapreduce.tasks.noticing.given_paths import GivenPaths, TextRefused
 from tests.p2p.extensions.shares.peer.test_places import host, opened, wide, worker  # noqa: F401 - a fixture
 
 

@@ -27,22 +27,22 @@ from mapreduce.system.key_files import KEY_ENDINGS, is_key_name
 from mapreduce.system.machine_variables import Exempt, is_exempt, is_peers_own
 from mapreduce.system.path_texts import Spelling, is_spelt_as_path, lacks_folder, paths_in
 from mapreduce.system.plain_text import some_of
-from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks, notices
-from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.this_machine import (
+from mapreduce.tasks.access_tracing import hooks, notices
+from mapreduce.tasks.access_tracing.notices import Notice
+from mapreduce.tasks.access_tracing.this_machine import (
     content_mark,
     directory_mark,
     file_mark,
     host_name,
     value_mark,
 )
-from mapreduce.tasks.noticing.working_paths import in_working_folder, is_shared, is_stub
+from mapreduce.tasks.access_tracing.working_paths import in_working_folder, is_shared, is_stub
+from mapreduce.tasks.child.shared_folder import current_folder
 
 if TYPE_CHECKING:
-    from mapreduce.tasks.noticing.missed_keys import MissedKeys
-    from mapreduce.tasks.noticing.observer import Observer
-    from mapreduce.tasks.noticing.worker_scope import WorkerScope
+    from mapreduce.tasks.access_tracing.missed_keys import MissedKeys
+    from mapreduce.tasks.access_tracing.observer import Observer
+    from mapreduce.tasks.access_tracing.worker_scope import WorkerScope
 
 
 _QUOTED = re.compile(r"""['"]([^'"]+)['"]""")
@@ -95,9 +95,9 @@ def watch(code: str, origins: Iterable[str] = ()) -> None:
         _observer[0].is_strict_with_packages = False
         return
     # Local workers start sooner without these.
-    from mapreduce.tasks.noticing.missed_keys import MissedKeys
-    from mapreduce.tasks.noticing.observer import Observer
-    from mapreduce.tasks.noticing.worker_scope import WorkerScope
+    from mapreduce.tasks.access_tracing.missed_keys import MissedKeys
+    from mapreduce.tasks.access_tracing.observer import Observer
+    from mapreduce.tasks.access_tracing.worker_scope import WorkerScope
 
     _scope.append(WorkerScope(code, origins))
     _observer.append(Observer(_scope[0]))

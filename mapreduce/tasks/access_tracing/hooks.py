@@ -41,7 +41,7 @@ from typing import Any
 
 from mapreduce.context import TaskContext, task
 from mapreduce.system.like_built_in import LikeBuiltIn
-from mapreduce.tasks.noticing.frame_owners import (
+from mapreduce.tasks.access_tracing.frame_owners import (
     CALLER,
     CALLS_PACKAGE,
     COMMAND_LISTENER,

@@ -4,7 +4,7 @@ import os
 from contextlib import ExitStack
 
 from mapreduce.system.our_files import MAPREDUCE_FOLDER
-from mapreduce.tasks.noticing import frame_owners, hooks
+from mapreduce.tasks.access_tracing import frame_owners, hooks
 
 
 def test_a_listener_outlasts_the_block_in_which_it_began():

@@ -7,13 +7,13 @@ from pathlib import Path
 import pytest
 
 from mapreduce.system.difference_rule import REPORTED
-from mapreduce.tasks.noticing import known_names as module
-from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.known_names import known_names
-from mapreduce.tasks.noticing.listings import ALL, listing_mark
-from mapreduce.tasks.noticing.notices import Notice
-from mapreduce.tasks.noticing.possible_lacks import digest, objection, possible_lacks
-from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, host_name, value_mark
+from mapreduce.tasks.access_tracing import known_names as module
+from mapreduce.tasks.access_tracing import notices as kinds
+from mapreduce.tasks.access_tracing.known_names import known_names
+from mapreduce.tasks.access_tracing.listings import ALL, listing_mark
+from mapreduce.tasks.access_tracing.notices import Notice
+from mapreduce.tasks.access_tracing.possible_lacks import digest, objection, possible_lacks
+from mapreduce.tasks.access_tracing.this_machine import directory_mark, file_mark, host_name, value_mark
 
 
 def test_only_a_miss_of_what_the_submitter_may_have_is_a_possible_lack(

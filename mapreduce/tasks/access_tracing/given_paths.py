@@ -18,8 +18,8 @@ from mapreduce.errors import ShareFailed
 from mapreduce.packing.user_code.state.reach import Reach, reach
 from mapreduce.packing.user_code.whose_code import OUR_PACKAGES, is_users_module
 from mapreduce.system.path_texts import Spelling, is_spelt_as_path, paths_in
+from mapreduce.tasks.access_tracing import hooks, surroundings
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks, surroundings
 
 # These open their files through Python, so `surroundings` sees what they really miss.
 _OBSERVED = frozenset(

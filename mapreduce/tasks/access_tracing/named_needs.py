@@ -21,15 +21,15 @@ from mapreduce.system.next_command import Options
 from mapreduce.system.path_texts import paths_in
 from mapreduce.system.sharing.outside import is_system_folder
 from mapreduce.system.sharing.share_advice import options_for, with_large_as_readonly
-from mapreduce.tasks.caching.read_states import is_secret
-from mapreduce.tasks.noticing.given_paths import (
+from mapreduce.tasks.access_tracing.given_paths import (
     may_open_files,
     paths_of_program,
     spelling_of,
     starts_commands,
 )
-from mapreduce.tasks.noticing.notices import DOTENV
-from mapreduce.tasks.noticing.this_machine import is_users_data, relative
+from mapreduce.tasks.access_tracing.notices import DOTENV
+from mapreduce.tasks.access_tracing.this_machine import is_users_data, relative
+from mapreduce.tasks.caching.read_states import is_secret
 
 
 def variables_named(code: Reach, values: Sequence[object] = ()) -> set[str]:

@@ -20,8 +20,8 @@ from mapreduce.system.machine_variables import describes_machine
 from mapreduce.system.masks import MASK
 from mapreduce.system.plain_text import some_of
 from mapreduce.system.shell_words import line_of
-from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.notices import Notice, parsed
+from mapreduce.tasks.access_tracing import notices as kinds
+from mapreduce.tasks.access_tracing.notices import Notice, parsed
 
 _OF_VARIABLES = (kinds.VARIABLE, kinds.LIBRARY_VARIABLE, kinds.DEFAULT)
 HOME = "~"
@@ -86,7 +86,7 @@ def _may_differ(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
 
 def _may_have_other_value(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
     name = notice.subject
-    if notice.kind == kinds.LIBRARY_VARIABLE and describes_machine(name):
+    if notice.kind == kinds.LIBRARY_VARIABLE and (describes_machine(name) or notice.mark == kinds.FILLED):
         return False
     if digest(f"${name}") in known:
         return digest(f"${name}={notice.mark}") not in known

@@ -19,13 +19,13 @@ from mapreduce.system import difference_rule
 from mapreduce.system.sharing.paths import shared_paths
 from mapreduce.system.sharing.readonly_paths import readonly_paths, with_readonly
 from mapreduce.system.sharing.working_folder import WorkingFolder
+from mapreduce.tasks.access_tracing import differences, hooks, notices, other_spellings, surroundings
+from mapreduce.tasks.access_tracing.judge import Rules, verdicts_on
+from mapreduce.tasks.access_tracing.observer import Access, Observer, PathUse
+from mapreduce.tasks.access_tracing.this_machine import ThisMachine
+from mapreduce.tasks.access_tracing.tool_arguments import tools_arguments
+from mapreduce.tasks.access_tracing.worker_scope import WorkerScope
 from mapreduce.tasks.child import shared_folder
-from mapreduce.tasks.noticing import differences, hooks, notices, other_spellings, surroundings
-from mapreduce.tasks.noticing.judge import Rules, verdicts_on
-from mapreduce.tasks.noticing.observer import Access, Observer, PathUse
-from mapreduce.tasks.noticing.this_machine import ThisMachine
-from mapreduce.tasks.noticing.tool_arguments import tools_arguments
-from mapreduce.tasks.noticing.worker_scope import WorkerScope
 
 TOOL = """
 import os, threading

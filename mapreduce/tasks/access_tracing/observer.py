@@ -29,11 +29,11 @@ from typing import NamedTuple, Protocol
 from mapreduce.packing.user_code.whose_code import places_of
 from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.machine_variables import Exempt, is_exempt
-from mapreduce.tasks.noticing import frame_owners, hooks, listings, notices
-from mapreduce.tasks.noticing.declared_variables import declared_variables
-from mapreduce.tasks.noticing.started_programs import Start, handlers_for, is_on_path
-from mapreduce.tasks.noticing.this_machine import value_mark
-from mapreduce.tasks.noticing.working_paths import shared_name_of_open
+from mapreduce.tasks.access_tracing import frame_owners, hooks, listings, notices
+from mapreduce.tasks.access_tracing.declared_variables import declared_variables
+from mapreduce.tasks.access_tracing.started_programs import Start, handlers_for, is_on_path
+from mapreduce.tasks.access_tracing.this_machine import value_mark
+from mapreduce.tasks.access_tracing.working_paths import shared_name_of_open
 
 NO_FILES = ("/dev/", "/proc/", "/sys/", "/run/")
 _IMPORTERS = frozenset({"__import__", "find_spec", "import_module", "importlib"})
@@ -227,8 +227,7 @@ class Observer:
         if name in self._missed_by_libraries and self._asker().kind == frame_owners.LIBRARY:
             self._missed_by_libraries.discard(name)
             self._defaults.add(name)
-            mark = value_mark(os.environ.get(name))
-            self._scope.keep(notices.LIBRARY_VARIABLE, name, mark, replaces=True)
+            self._scope.keep(notices.LIBRARY_VARIABLE, name, notices.FILLED, replaces=True)
 
     def _on_variables(self, is_copy: bool) -> None:
         asker = self._asker()

@@ -23,8 +23,8 @@ from posixpath import basename, dirname, isabs, normpath
 from typing import NamedTuple, Protocol
 
 from mapreduce.system.machine_variables import describes_machine
-from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.notices import Notice
+from mapreduce.tasks.access_tracing import notices as kinds
+from mapreduce.tasks.access_tracing.notices import Notice
 
 _REPOSITORIES = (".git", ".hg")  # tools seek these only to find the project's top
 _OF_MACHINES = ("/var/cache/", "/var/log/", "/var/folders/", "/private/var/folders/")
@@ -153,7 +153,7 @@ def _may_be_machines_own(notice: Notice, machine: Machine) -> bool:
 def _of_variable(notice: Notice, machine: Machine, _rules: Rules) -> Verdict | None:
     name = notice.subject
     own = machine.variable_mark(name)
-    if notice.mark in (own, machine.variable_mark_in_forks(name)):
+    if notice.mark in (own, machine.variable_mark_in_forks(name), kinds.FILLED):
         return None
     if not own and notice.kind != kinds.VARIABLE:  # a library's own business, or only calls load the default
         return None

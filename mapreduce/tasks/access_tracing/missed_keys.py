@@ -20,8 +20,8 @@ from contextlib import ExitStack
 from mapreduce.errors import InputError
 from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.optional_files import bytes_in
+from mapreduce.tasks.access_tracing import frame_owners, hooks, listings
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import frame_owners, hooks, listings
 
 _listening = ExitStack()
 

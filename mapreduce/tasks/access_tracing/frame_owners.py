@@ -48,7 +48,7 @@ ROW_LOOPS = (
     "tasks/calls/fallbacks.py",
     "tasks/calls/inner_calls.py",
 )
-COMMAND_LISTENER = "tasks/noticing/started_programs.py"
+COMMAND_LISTENER = "tasks/access_tracing/started_programs.py"
 # These stand between a call and whoever hears of it.
 LISTENERS = (
     COMMAND_LISTENER,
@@ -58,11 +58,11 @@ LISTENERS = (
     "packing/user_code/inherited/watched_arguments.py",
     "packing/user_code/repeated_imports.py",
     "tasks/caching/read_watch.py",
-    "tasks/noticing/frame_owners.py",
-    "tasks/noticing/hooks.py",
-    "tasks/noticing/missed_keys.py",
-    "tasks/noticing/observer.py",
-    "tasks/noticing/taken_paths.py",
+    "tasks/access_tracing/frame_owners.py",
+    "tasks/access_tracing/hooks.py",
+    "tasks/access_tracing/missed_keys.py",
+    "tasks/access_tracing/observer.py",
+    "tasks/access_tracing/taken_paths.py",
     "tasks/state/contacts.py",
     "tasks/state/late_imports.py",
 )

@@ -50,6 +50,7 @@ FROM_HOME: Final = (READ, PACKAGE_READ)  # their subjects may begin with "~/"
 DOTENV: Final = ".env"  # the subject of `NO_DOTENV`
 MISSING: Final = "missing"  # the mark of a module
 SOUGHT: Final = "sought"  # the mark of a missing program that the code has not tried to start
+FILLED: Final = "filled"  # the mark of a variable to which a library has only given a default
 BY_LIBRARY: Final = "library"  # ends the mark of a file that a library has written at a path of its own
 NO_FOLDER: Final = "@"  # the mark of a missing path whose folder is missing too
 
@@ -75,7 +76,7 @@ class Notice(NamedTuple):
         kind: It is a key of `QUOTAS`.
         subject: It is the text of a warning, the name of a variable, module or program, or a path as the code
             wrote it.
-        mark: It sums up what the task found there; see `mapreduce.tasks.noticing.this_machine`.
+        mark: It sums up what the task found there; see `mapreduce.tasks.access_tracing.this_machine`.
         host: The task ran on this host.
     """
 

@@ -66,7 +66,7 @@ def is_on_path(program: str, variables: Mapping[str, str] | None = None) -> bool
 
 
 def handlers_for(listener: Callable[[Start], None]) -> dict[str, Callable[..., None]]:
-    """Return the handlers of `mapreduce.tasks.noticing.hooks` that tell a listener of each start."""
+    """Return the handlers of `mapreduce.tasks.access_tracing.hooks` that tell a listener of each start."""
 
     def tell(read: Callable[..., Start], *arguments: Any) -> None:
         with suppress(TypeError, ValueError):  # the function itself will say what is wrong

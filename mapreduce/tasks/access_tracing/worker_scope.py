@@ -31,12 +31,12 @@ from mapreduce.packing.user_code.whose_code import is_installed, is_users_file
 from mapreduce.system.key_files import KEY_ENDINGS
 from mapreduce.system.path_texts import folder_of, is_spelt_as_path, lacks_folder
 from mapreduce.system.sharing.outside import is_system_folder
+from mapreduce.tasks.access_tracing import listings, notices
+from mapreduce.tasks.access_tracing.observer import NO_FILES, Access, PathUse, Whose
+from mapreduce.tasks.access_tracing.other_spellings import Twins, first_missing
+from mapreduce.tasks.access_tracing.this_machine import directory_mark, file_mark, from_home
+from mapreduce.tasks.access_tracing.working_paths import PeersOwnPaths, in_working_folder, is_shared, is_stub
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import listings, notices
-from mapreduce.tasks.noticing.observer import NO_FILES, Access, PathUse, Whose
-from mapreduce.tasks.noticing.other_spellings import Twins, first_missing
-from mapreduce.tasks.noticing.this_machine import directory_mark, file_mark, from_home
-from mapreduce.tasks.noticing.working_paths import PeersOwnPaths, in_working_folder, is_shared, is_stub
 
 MAX_PACKAGES = 4
 
@@ -94,6 +94,7 @@ class WorkerScope:
     def keep(self, kind: str, subject: str, mark: str = "", *, replaces: bool = False) -> None:
         """See `Scope.keep`."""
         seen = self.seen[kind]
+        replaces = replaces or seen.get(subject) == notices.FILLED
         if (replaces and seen[subject] != mark) if subject in seen else self._has_room(kind):
             seen[subject] = mark
             self.has_news = True

@@ -21,7 +21,7 @@ from pathlib import Path
 from mapreduce.system.key_files import warn_of_key_files
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.shell_words import quoted
-from mapreduce.tasks.noticing import command_start
+from mapreduce.tasks.access_tracing import command_start
 
 _LISTING = ".ringreduce-decoys"
 

@@ -20,8 +20,8 @@ from mapreduce.system.difference_rule import Difference, report
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.sharing.worker_files import leads_into_share
 from mapreduce.system.sharing.working_folder import WorkingFolder
-from mapreduce.tasks.noticing import frame_owners, hooks
-from mapreduce.tasks.noticing.started_programs import Start, handlers_for
+from mapreduce.tasks.access_tracing import frame_owners, hooks
+from mapreduce.tasks.access_tracing.started_programs import Start, handlers_for
 
 _OF_ONE_PATH = ("io.open", "os.open", "os.access", "os.stat", "os.listdir", "os.scandir")
 _OF_CHANGES = ("os.chdir", "os.chmod", "os.mkdir", "os.remove", "os.rmdir", "os.truncate", "os.unlink")
@@ -29,7 +29,7 @@ _OF_TWO_PATHS = ("os.link", "os.rename", "os.replace")
 
 
 def refusing_handlers(folder: WorkingFolder, peers_data: str) -> dict[str, Callable[..., None]]:
-    """Return handlers for `mapreduce.tasks.noticing.hooks`; none if all shared paths work as spelt."""
+    """Return handlers for `mapreduce.tasks.access_tracing.hooks`; none if all shared paths work as spelt."""
     shared = folder.shared
     unreached = [shared.location(place) for place in shared.places if not folder.is_reached_by_text(place)]
     if not unreached:

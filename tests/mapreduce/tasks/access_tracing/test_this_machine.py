@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mapreduce.tasks.noticing.this_machine import is_users_data
+from mapreduce.tasks.access_tracing.this_machine import is_users_data
 
 
 @pytest.mark.parametrize("name", [".gitignore", ".gitlab-ci.yml", ".github", "._photo.jpg", ".notes.swp"])

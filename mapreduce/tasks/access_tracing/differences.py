@@ -22,11 +22,11 @@ from mapreduce.system.next_command import Options, advising, ending_with, is_sha
 from mapreduce.system.plain_text import plain_lines
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
-from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.judge import OF_PATHS, Finding, Rules, Verdict, verdicts_on
-from mapreduce.tasks.noticing.masked_paths import unmasked
-from mapreduce.tasks.noticing.notices import Notice, parsed
-from mapreduce.tasks.noticing.this_machine import (
+from mapreduce.tasks.access_tracing import notices as kinds
+from mapreduce.tasks.access_tracing.judge import OF_PATHS, Finding, Rules, Verdict, verdicts_on
+from mapreduce.tasks.access_tracing.masked_paths import unmasked
+from mapreduce.tasks.access_tracing.notices import Notice, parsed
+from mapreduce.tasks.access_tracing.this_machine import (
     ThisMachine,
     dotenv_names,
     dotenv_path,

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import networkx
 
-from mapreduce.tasks.noticing.named_needs import options_named_by
+from mapreduce.tasks.access_tracing.named_needs import options_named_by
 
 
 def test_a_library_and_a_lacked_variable_bring_their_keys_and_no_others(monkeypatch):

@@ -14,8 +14,8 @@ from typing import Any
 from mapreduce.system.machine_variables import peers_own_paths
 from mapreduce.system.sharing.paths import is_below
 from mapreduce.system.sharing.worker_files import MOUNT_POINT
+from mapreduce.tasks.access_tracing import hooks
 from mapreduce.tasks.child.shared_folder import current_folder
-from mapreduce.tasks.noticing import hooks
 
 
 def in_working_folder(path: str) -> str | None:

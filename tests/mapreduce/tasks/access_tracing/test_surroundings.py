@@ -10,14 +10,14 @@ from pathlib import Path
 import pytest
 
 from mapreduce.system import difference_rule
-from mapreduce.tasks.noticing import differences, surroundings
-from mapreduce.tasks.noticing.notices import QUOTAS, READ, VARIABLE, WARNING, WROTE, Notice, merged
-from mapreduce.tasks.noticing.this_machine import directory_mark
+from mapreduce.tasks.access_tracing import differences, surroundings
+from mapreduce.tasks.access_tracing.notices import QUOTAS, READ, VARIABLE, WARNING, WROTE, Notice, merged
+from mapreduce.tasks.access_tracing.this_machine import directory_mark
 
 ROOT = Path(__file__).parents[4]
 WATCHED = """
 import pathlib, runpy
-from mapreduce.tasks.noticing import surroundings
+from mapreduce.tasks.access_tracing import surroundings
 surroundings.watch({code!r})
 runpy.run_path({path!r})
 print(*surroundings.take_notices("/nowhere"), sep="\\n")
@@ -83,17 +83,17 @@ def test_a_default_that_a_library_loads_is_no_difference_if_the_submitter_has_it
 
 @pytest.mark.slow
 def test_reading_a_default_that_the_submitter_has_overridden_is_a_difference(warned, monkeypatch):
-    for name in ("SIZE", "UNREAD", "REPLACED"):
+    for name in ("SIZE", "UNREAD", "REPLACED", "OF_LIBRARY"):
         monkeypatch.setenv(name, "5")
     reported = []
     monkeypatch.setattr(difference_rule, "report", reported.append)
     warned("""
         import library
-        library.load(SIZE="30", UNREAD="30", REPLACED="30")
+        library.load(SIZE="30", UNREAD="30", REPLACED="30", OF_LIBRARY="30")
         os.environ["REPLACED"] = "1"
-        os.getenv("SIZE"), os.getenv("REPLACED")
+        os.getenv("SIZE"), os.getenv("REPLACED"), library.setting()
     """)
-    assert [difference.kind for difference in reported] == ["variable SIZE"]
+    assert sorted(difference.kind for difference in reported) == ["variable OF_LIBRARY", "variable SIZE"]
 
 
 @pytest.mark.slow
@@ -118,10 +118,40 @@ def test_a_search_for_modules_gets_no_warning(warned, tmp_path):
 
 
 @pytest.mark.slow
-def test_an_optional_module_that_only_the_peer_has_is_named(warned):
-    source = "try:\n    import library, nowhere\nexcept ImportError:\n    pass"
-    (line,) = warned(source).splitlines()
-    assert "optional module library" in line
+def test_a_missing_program_is_a_difference_unless_it_is_declared_optional(warned):
+    source = "shutil.which('sh')"
+    assert "add --env peers:sh" in warned(source, PATH="/nowhere")
+    assert not warned(source, PATH="/nowhere", RINGREDUCE_PEERS_OWN_sh="")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("content", "differs"), [("a", False), ("old", True)])
+def test_a_peers_own_copy_of_the_users_data_must_be_equal(warned, tmp_path, monkeypatch, content, differs):
+    for machine, text in ("laptop", "a"), ("peer", content):
+        (tmp_path / machine).mkdir()
+        (tmp_path / machine / "list").write_text(text)
+    monkeypatch.setenv("HOME", str(tmp_path / "laptop"))
+    source = "(pathlib.Path.home() / 'list').read_text()"
+    said = warned(source, HOME=str(tmp_path / "peer"), TMPDIR=str(tmp_path / "there"))
+    assert ("is not the one of this machine" in said) == differs
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("call", "sent", "needs_file"),
+    [("load_dotenv", {"KEY": "1"}, False), ("load_dotenv", {}, True), ("dotenv_values", {"KEY": "1"}, True)],
+)
+def test_dotenv_may_stay_behind_once_the_needed_variables_were_sent(
+    warned, tmp_path, monkeypatch, call, sent, needs_file
+):
+    (tmp_path / "site-packages/dotenv.py").write_text(
+        "import os\ndef load_dotenv(path): return os.path.isfile(path)\ndotenv_values = load_dotenv"
+    )
+    Path(".env").write_text("KEY=1\nOTHER_KEY=2\n")
+    for name, value in sent.items():
+        monkeypatch.setenv(name, value)
+    said = warned(f"import dotenv\ndotenv.{call}('.env'), os.getenv('KEY')", **sent)
+    assert ("need '.env'" in said) == needs_file == bool(said)
 
 
 @pytest.mark.parametrize(
@@ -192,7 +222,7 @@ def test_a_failed_write_names_the_folder_that_only_the_submitter_has(warned):
 @pytest.mark.slow
 def test_a_file_that_compiled_code_has_missed_is_taken_from_its_error(warned):
     assert "--share data," in warned("""
-        from mapreduce.tasks.noticing.surroundings import hooks, note_error
+        from mapreduce.tasks.access_tracing.surroundings import hooks, note_error
         with hooks.unheard():
             note_error(FileNotFoundError(2, "Failed to open local file 'data/new.parquet'"))
     """)
@@ -247,7 +277,7 @@ def test_a_library_misses_an_absolute_path_for_the_user_only_if_it_was_given_tha
     assert not warned(
         """
         import library
-        from mapreduce.tasks.noticing.surroundings import _scope
+        from mapreduce.tasks.access_tracing.surroundings import _scope
         library.is_there("/absent/given"), library.has_own("/own")
         assert list(_scope[0].seen["read"]) == ["/absent/given"]
         """,
@@ -259,7 +289,7 @@ def test_a_library_misses_an_absolute_path_for_the_user_only_if_it_was_given_tha
 def test_a_result_that_names_a_temporary_file_is_noted(warned):
     assert not warned("""
         import pickle
-        from mapreduce.tasks.noticing.surroundings import _scope, note_result
+        from mapreduce.tasks.access_tracing.surroundings import _scope, note_result
         with tempfile.NamedTemporaryFile() as file:
             result = {"picture": pathlib.Path(file.name), "text": "/tmp/absent"}
             note_result(result, pickle.dumps(result))
@@ -269,6 +299,7 @@ def test_a_result_that_names_a_temporary_file_is_noted(warned):
 
 @pytest.mark.slow
 def test_share_is_advised_for_a_file_outside_the_project(warned, tmp_path):
+    (tmp_path / "elsewhere").mkdir()
     differences.tell([Notice("wrote", f"{tmp_path}/elsewhere/1", "1:1@1", "m1").line()])
     assert f"--share {tmp_path}/elsewhere," in warned("")
 
@@ -287,7 +318,7 @@ def test_files_that_stay_behind_are_named_also_if_another_program_wrote_them(war
 @pytest.mark.slow
 def test_a_temporary_file_is_no_write_to_its_folder(warned):
     assert not warned("""
-        from mapreduce.tasks.noticing.surroundings import take_notices
+        from mapreduce.tasks.access_tracing.surroundings import take_notices
         tempfile.NamedTemporaryFile().close()
         tempfile.TemporaryFile().close()
         assert not take_notices("/work")
@@ -334,6 +365,7 @@ def test_a_search_through_the_names_of_variables_is_named(warned):
 @pytest.mark.slow
 def test_what_a_package_seeks_around_its_own_file_is_compared_with_the_users_project(warned, tmp_path):
     Path("src/app").mkdir(parents=True)
+    Path("src/notes.txt").touch()
     said = warned(f"""
         package = pathlib.Path({str(tmp_path)!r}, "job/code/app")
         list((package.parents[1] / "data").glob("*.txt")), os.listdir(package.parent), os.listdir(package)
@@ -377,7 +409,7 @@ def test_a_missing_module_says_which_ones_travel(monkeypatch):
 )
 def test_a_plain_os_error_may_name_a_missed_file(warned, text, is_miss):
     source = f"""
-        from mapreduce.tasks.noticing.surroundings import hooks, note_error
+        from mapreduce.tasks.access_tracing.surroundings import hooks, note_error
         with hooks.unheard():
             note_error(OSError({text!r}))
     """
@@ -396,4 +428,6 @@ def test_local_work_starts_without_the_observer_and_the_judge():
     )
     command = [sys.executable, "-c", f"import sys, {modules}; print(*sys.modules)"]
     imported = subprocess.check_output(command, text=True).split()
-    assert not {"mapreduce.tasks.noticing.observer", "mapreduce.tasks.noticing.judge"} & set(imported)
+    assert not {"mapreduce.tasks.access_tracing.observer", "mapreduce.tasks.access_tracing.judge"} & set(
+        imported
+    )

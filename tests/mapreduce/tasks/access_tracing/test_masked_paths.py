@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from mapreduce.errors import ShareFailed
-from mapreduce.tasks.noticing import differences, masked_paths, notices
-from mapreduce.tasks.noticing.masked_paths import note_sent, unmasked
+from mapreduce.tasks.access_tracing import differences, masked_paths, notices
+from mapreduce.tasks.access_tracing.masked_paths import note_sent, unmasked
 
 
 @pytest.fixture(autouse=True)

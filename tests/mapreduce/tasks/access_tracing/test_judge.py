@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from mapreduce.tasks.noticing import notices as kinds
-from mapreduce.tasks.noticing.judge import Finding, Rules, verdict_on
-from mapreduce.tasks.noticing.notices import Notice
+from mapreduce.tasks.access_tracing import notices as kinds
+from mapreduce.tasks.access_tracing.judge import Finding, Rules, verdict_on
+from mapreduce.tasks.access_tracing.notices import Notice
 
 JOB = Rules()
 STAND_IN = Rules(has_stand_in=True, is_unedited=True)

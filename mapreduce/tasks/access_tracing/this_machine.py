@@ -21,9 +21,9 @@ from mapreduce.system.key_files import is_key_file
 from mapreduce.system.machine import current_directory
 from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.sharing import missed_files
-from mapreduce.tasks.noticing.listings import ALL, listing_mark, selects
-from mapreduce.tasks.noticing.notices import DOTENV
-from mapreduce.tasks.noticing.other_spellings import spelling_on_disk
+from mapreduce.tasks.access_tracing.listings import ALL, listing_mark, selects
+from mapreduce.tasks.access_tracing.notices import DOTENV
+from mapreduce.tasks.access_tracing.other_spellings import spelling_on_disk
 
 COMPARED_BYTES = 1 << 20
 _CACHES = {".cache", "__pycache__"}
@@ -95,7 +95,7 @@ def is_users_data(path: str) -> bool:
 
 
 class ThisMachine:
-    """The `mapreduce.tasks.noticing.judge.Machine` on which this process runs."""
+    """The `mapreduce.tasks.access_tracing.judge.Machine` on which this process runs."""
 
     host_name = staticmethod(host_name)
     file_mark = staticmethod(file_mark)

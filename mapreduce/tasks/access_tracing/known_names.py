@@ -20,8 +20,8 @@ from mapreduce.system.machine import current_directory
 from mapreduce.system.machine_variables import Exempt, is_exempt
 from mapreduce.system.secret_names import holds_secret, looks_issued, names_password
 from mapreduce.system.sharing.outside import is_system_folder
-from mapreduce.tasks.noticing.possible_lacks import HOME, digest
-from mapreduce.tasks.noticing.this_machine import (
+from mapreduce.tasks.access_tracing.possible_lacks import HOME, digest
+from mapreduce.tasks.access_tracing.this_machine import (
     directory_mark,
     dotenv_names,
     file_mark,
