@@ -18,7 +18,7 @@ from tests.test_architecture import ROOT, SOURCES
 
 PREFIX = "warning: "
 KEY_WORDS = 5
-MOST_DOUBTS = 53  # lower it when you mend one
+MOST_DOUBTS = 42  # lower it when you mend one
 SECTIONS = {
     "cost": "Cost",
     "progress": "Progress",

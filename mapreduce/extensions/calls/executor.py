@@ -61,7 +61,7 @@ class Executor(concurrent.futures.Executor):
             also for each other function. The current session's initializer runs first.
         share_memmaps: on this machine, calls get a writable `numpy.memmap` itself instead of a copy.
         exit_timeout_s: how long a worker may take to finish its threads, finalizers and exit handlers. Then
-            it is killed, with a warning. None: no limit. 0: it is killed at once, without one.
+            it is killed, and the pool fails. None: no limit. 0: it is killed at once, and nothing fails.
         options: further options of `session`, such as `share`, `env` or `task_timeout_s`. Default: the
             current one's.
 

@@ -56,9 +56,8 @@ NO_FOLDER: Final = "@"  # the mark of a missing path whose folder is missing too
 
 QUOTAS: Final = {
     PACKAGE_READ: 1_024,  # no record holds these
-    **dict.fromkeys(
-        (VARIABLE, LIBRARY_VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED, MAYBE_KEY, SHARED_GLOB), 64
-    ),
+    LIBRARY_VARIABLE: 192,  # botocore alone tries dozens
+    **dict.fromkeys((VARIABLE, DEFAULT, READ, NAMED, GIVEN, MENTIONED, MAYBE_KEY, SHARED_GLOB), 64),
     **dict.fromkeys((WARNING, MODULE, GLOBBED, RESPELT, MAYBE_RESPELT), 16),
     **dict.fromkeys((URGENT, WROTE, LOST, RETURNED, PROGRAM, LEFT_BEHIND), 8),
     **dict.fromkeys((ALL_VARIABLES, NO_DOTENV, PROJECT, UNEDITED, EARLY), 1),

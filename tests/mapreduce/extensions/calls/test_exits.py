@@ -53,11 +53,9 @@ def test_an_endless_thread_is_killed_at_the_limit_and_fails_the_pool() -> None:
 
 
 @pytest.mark.slow
-def test_a_crash_during_the_exit_is_a_warning() -> None:
-    told: list[str] = []
-    with rr.Executor(1, on="local", on_message=told.append) as executor:
+def test_a_crash_during_the_exit_fails_the_pool() -> None:
+    with pytest.raises(rr.ShareFailed, match="exited with code 3"), rr.Executor(1, on="local") as executor:
         executor.submit(lambda: atexit.register(os._exit, 3))
-    assert [text for text in told if text.startswith("warning") and "exited with code 3" in text]
 
 
 @pytest.mark.parametrize("limit_s", [-1, float("nan"), "1", True])

@@ -326,4 +326,4 @@ def test_a_linked_subdirectory_travels_unless_it_leads_in_a_circle() -> None:
     os.symlink("../other", "data/link")
     os.symlink("../data", "other/back")
     for files in ("data", "data,data/link#data/link"):
-        assert run("-files", files, "-mapper", "cat data/link/two data/one") == [b"2\n1\n"]
+        assert run("-files", files, "-mapper", "cat data/one data/link/two") == [b"1\n2\n"]

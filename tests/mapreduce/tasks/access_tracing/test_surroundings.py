@@ -26,7 +26,7 @@ LIBRARY = """
 import os
 os.environ.get("AT_IMPORT")
 def setting(): return os.environ.get("OF_LIBRARY"), os.environ.get("COLUMNS")
-def load(**defaults): [os.environ.setdefault(*item) for item in defaults.items()]
+def load(**defaults): os.environ.update({name: defaults[name] for name in defaults if name not in os.environ})
 def is_there(path): return os.path.exists(path)
 def has_own(name): return os.path.exists(os.environ["OWN_FOLDER"] + name)
 """

@@ -233,8 +233,9 @@ def test_files_that_a_script_names_or_matches_travel_but_key_files_do_not(
     ringreduce: Run, where: tuple[str, ...]
 ) -> None:
     Path("rules").mkdir()
-    for name in ("skip.lst", "rules/1", "other", "server.pem"):
+    for name in ("skip.lst", "rules/1", "other"):
         Path(name).write_text(f"{name}\n")
+    Path("server.pem").write_text("-----BEGIN PRIVATE KEY-----\n")
     Path("tool.sh").write_text("# in/b\ncat in/c *.lst rules/*; ls in; test -f 'server.pem'")
     assert ringreduce("each", "sh tool.sh", "in/a", *where).stdout == "c\nskip.lst\nrules/1\na\nc\n"
     assert "in" in mentions_of("test -d in").unsent
