@@ -1,6 +1,6 @@
 """The environment variables that describe a machine or a login, rather than a job.
 
-They differ between any two machines, so sending them or warning of them would do harm. But some names, like
+They differ between any two machines, so sending or comparing them would do harm. But some names, like
 `TEMP` or `LANG`, can also be a setting of the user's. The table therefore says what each group is exempt
 from. A name that ends in `*` is a prefix.
 
@@ -23,8 +23,8 @@ class Exempt(Flag):
     """What does not apply to a variable."""
 
     SENDING = auto()  # `each` does not send it when a command names it
-    OWN_WARNING = auto()  # no warning if the user's code reads another value on a worker
-    LIBRARY_WARNING = auto()  # no warning if a library does
+    OWN_WARNING = auto()  # it is not compared if the user's code reads it on a worker
+    LIBRARY_WARNING = auto()  # nor if a library does
     REUSE = auto()  # a kept task depends on it only if the user's code asks for it by name
     WARNINGS = OWN_WARNING | LIBRARY_WARNING
 
@@ -46,7 +46,10 @@ _TABLE = {
     # The locale and the installed libraries, on which results can depend.
     Exempt.LIBRARY_WARNING: "ARROW_* CONDA_* KMP_* LANG LANGUAGE LC_* LD_* MPLBACKEND OPENBLAS_*",
 }
-_OF_MACHINE = r"(?i)^(?:SSL|TQDM)_|CACHE|_(?:BUNDLE|CERTS|DATA|DIR|HOME|PARALLELISM|PATH|PROXY|ROOT|THREADS)$"
+_OF_MACHINE = (
+    r"(?i)^(?:BROWSER|CI|EDITOR|PAGER|VISUAL)$|^(?:SSL|TQDM)_|CACHE"
+    r"|_(?:BUNDLE|CERTS|DATA|DIR|HOME|PARALLELISM|PATH|PROXY|ROOT|THREADS)$"
+)
 _SETTINGS = ("PYTHONTZPATH",)  # these match a prefix of the table, but choose what a program computes
 
 

@@ -77,6 +77,7 @@ class ProgramSnapshot:
             self._named.watch(partial(attrgetter(path), sys.modules[module]))
         for content in capture.globals.values.values():
             if type(content) is CacheContent:
+                self._named.watch(partial(_size_of_cache, content.cached))
                 self._named.watch_value(content.results)
         for kind in found.classes:
             self._named.watch_all(vars(kind), found.names & vars(kind).keys())
@@ -187,6 +188,10 @@ class ProgramSnapshot:
             held_sources.current(),  # also a module that the code does not name may be reloaded
             list(assigned_values(self._capture.library_changes)),
         )
+
+
+def _size_of_cache(cached: Any) -> int:
+    return int(cached.cache_info().currsize)
 
 
 def _script_position() -> object:

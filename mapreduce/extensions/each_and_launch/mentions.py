@@ -41,6 +41,9 @@ _QUOTED_WORD = re.compile(r"(?<=['\"])[^'\"]+(?=['\"])")
 _ESCAPED_WORD = re.compile(r"(?:\\.|[^\s'\"`;|&<>()=])+")
 _PATH_IN_SCRIPT = re.compile(r"[\w/-]*[./][\w./-]+|(?<=['\"])[\w-]+(?=['\"])")
 _GLOB_IN_SCRIPT = re.compile(r"(?<![\w$/}.*-])(?:[\w.-]+/[\w./*-]*\*[\w./*-]*|[\w-]*\*[\w*-]*\.\w+)")
+_WORD_AS_STRING = re.compile(r"""["'][^"'\s]+["']""")
+_DOCSTRING = re.compile(r"(?s)(\"\"\"|''').*?\1")
+_MESSAGE = re.compile(r"(?m)\s#\s.*|\b(?:echo|printf|print|die)\b[ (]*\"[^\"$`\n]*(?:\$\w+[^\"$`\n]*)*\"")
 _PROGRAM_IN_SCRIPT = re.compile(r"[\w./+-]+")
 _OTHER_CODE = (
     ".cjs",
@@ -114,6 +117,9 @@ def mentions_of(command: str) -> Mentions:
 
     for script in filter(_is_script, sent):
         text = _text_of(script)
+        if script.endswith(".py"):  # only a whole string is a path, and no docstring
+            text = " ".join(_WORD_AS_STRING.findall(_DOCSTRING.sub("", text)))
+        text = _MESSAGE.sub("", text)
         paths.update(_PATH_IN_SCRIPT.findall(text))
         paths.update(path for pattern in _GLOB_IN_SCRIPT.findall(text) for path in glob(pattern))
     for script in filter(_is_script, sent + elsewhere):

@@ -97,7 +97,7 @@ def pickled_by_value(
             if function.__globals__ is vars(main) and calls_globals(function):
                 from mapreduce.packing.user_code.unnamed_globals import unnamed_globals
 
-                sent, others = unnamed_globals(vars(main))
+                sent, others = unnamed_globals(function)
                 used.update(sent | used)
                 unsent.extend(others)
             if named:  # `reducer_override` never sees a plain dict or list

@@ -55,6 +55,7 @@ from mapreduce.packing.user_code.state.variables import differs_from_source, var
 from mapreduce.packing.user_code.trial_pickles import MAX_OBJECT_BYTES, is_small_and_public
 from mapreduce.planned import PlannedJob
 
+_CLEANING = frozenset({"cleanup", "close", "register", "remove", "rmdir", "rmtree", "unlink"})
 _LISTING = ("glob", "iglob", "iterdir", "listdir", "rglob", "scandir", "walk")
 _PASS_IT = "if they need this program's value, pass it as an argument"
 _SET_IT_UP = "set it up in a module that your functions import, or in an initializer"
@@ -124,9 +125,13 @@ def changed_globals(
     drawn = {place: value for place, value in doubtful.items() if place[1] in source_of(place[0]).drawn}
     for place, value in drawn.items() if with_drawn else ():
         if _names_temporary_file(value):
-            if _may_be_read_later(place, found):
+            if _is_used_by_program(place[1].rpartition(".")[2], found):
                 changed[place] = value
                 meant.add(place)
+            elif not found.names.isdisjoint(_LISTING):  # else it is scratch space, which must not be shared
+                problems.append(
+                    _problem(place, "gets another value at each import, so each worker has its own")
+                )
         elif _is_shared(value):
             changed[place] = value
     checked = sendable(changed, meant)
@@ -143,11 +148,23 @@ def _names_temporary_file(value: Any) -> bool:
     return any(path.startswith(folders) and os.path.exists(path) for path in paths)
 
 
-def _may_be_read_later(place: GlobalName, found: Reach) -> bool:
-    """Otherwise a temporary file is scratch space, where workers would get in each other's way."""
-    name = place[1].rpartition(".")[2]
-    is_named = any(name in uses_of(scope.code).names for scope in script_scopes(found))
-    return is_named or not found.names.isdisjoint(_LISTING)
+def _is_used_by_program(name: str, found: Reach) -> bool:
+    """Whether the program does more with a global than clean it up."""
+    from dis import get_instructions
+
+    from mapreduce.packing.user_code.state.data_flow import data_flow_of
+
+    for code, _ in script_scopes(found):
+        if name in uses_of(code).names:
+            loads = [one for one in get_instructions(code) if one.argval == name and "LOAD" in one.opname]
+            cleanings = [
+                call for call in data_flow_of(code).calls if _CLEANING.intersection(call.callee[-1:])
+            ]
+            if len(loads) > sum(
+                name in path for call in cleanings for path in (call.callee, *call.arguments)
+            ):
+                return True
+    return False
 
 
 def _is_shared(drawn: object) -> bool:

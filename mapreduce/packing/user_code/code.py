@@ -473,12 +473,11 @@ def unpack(code: Code) -> PlannedJob:
 
 def _refuse_other_optimization() -> None:
     """The script's own functions come compiled, but this process compiles the modules."""
+    drops_docstrings = 2 in (_process.optimize, sys.flags.optimize)
+    affected = rb"(?m)(?:^|[:;])\s*assert\b|__debug__" + b"|__doc__" * drops_docstrings
     for name in sorted(filter(is_users_module, sys.modules.keys() - {MAIN})):
         file = getattr(sys.modules[name], "__file__", None) or ""
-        is_imported = sys.modules[name] is not _process.carried
-        if is_imported and re.search(
-            rb"(?:^|[:;])\s*assert\b|__debug__|__doc__", bytes_in(file), re.MULTILINE
-        ):
+        if sys.modules[name] is not _process.carried and re.search(affected, bytes_in(file)):
             raise JobDefinitionError(
                 f"workers run Python at the optimization level {sys.flags.optimize}, and this program at "
                 f"{_process.optimize}, which changes what {name} does: set PYTHONOPTIMIZE alike for both"

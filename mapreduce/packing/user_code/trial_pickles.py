@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import io
 import os
+from functools import partial
 from typing import Any
 
 from mapreduce.packing.user_code.by_reference import packed_value
@@ -16,15 +17,18 @@ MAX_OBJECT_BYTES = 16 << 20  # of a value that is no data, such as a model
 
 
 class _BoundedStream(io.BytesIO):
+    def __init__(self, most_bytes: int) -> None:
+        self._most_bytes = most_bytes
+
     def write(self, data: Any, /) -> int:
-        if self.tell() + memoryview(data).nbytes > MAX_OBJECT_BYTES:
+        if self.tell() + memoryview(data).nbytes > self._most_bytes:
             raise OverflowError
         return super().write(data)
 
 
-def small_pickle(value: object) -> bytes:
-    """Return a value's pickle; b"" if it has none, or one above `MAX_OBJECT_BYTES`."""
-    bounding = new_stream.set(_BoundedStream)
+def small_pickle(value: object, most_bytes: int = MAX_OBJECT_BYTES) -> bytes:
+    """Return a value's pickle; b"" if it has none, or a larger one."""
+    bounding = new_stream.set(partial(_BoundedStream, most_bytes))
     try:
         return packed_value(value)
     except Exception:  # whatever the object's own code raises
@@ -33,9 +37,9 @@ def small_pickle(value: object) -> bytes:
         new_stream.reset(bounding)
 
 
-def is_small_and_public(value: object) -> bool:
+def is_small_and_public(value: object, most_bytes: int = MAX_OBJECT_BYTES) -> bool:
     """Whether a value has a `small_pickle` that holds none of this process's secrets."""
     from mapreduce.system.own_secrets import own_secrets
 
-    pickled = small_pickle(value)
+    pickled = small_pickle(value, most_bytes)
     return bool(pickled) and not any(os.fsencode(secret) in pickled for secret in own_secrets())

@@ -46,6 +46,7 @@ def known_names(*, is_thorough: bool = False) -> bytes:
         os.pardir,
         f"folder {current_directory()}",
         f"home {os.path.expanduser(HOME)}",
+        f"inode {HOME}={directory_mark(os.path.expanduser(HOME))}",
         f"host {host_name()}",
         f"host {host_name()} in {directory_mark()}",
     ]
@@ -88,11 +89,18 @@ def _of_tree(top: str, exclusions: Exclusions, *, levels: int) -> Iterator[str]:
             if exclusions.covers(entry.path):
                 yield f"excluded {path}"
             elif not (is_root and is_system_folder(os.path.join(os.sep, path, "any"))):
-                yield path
-                if top == os.curdir and levels > 1:
-                    yield f"{path}={file_mark(path)}"
+                yield from _of_entry(path, entry, top, is_thorough=levels > 1)
                 if level < levels and not is_hidden and entry.is_dir(follow_symlinks=False):
                     folders.append((path, level + 1))
+
+
+def _of_entry(path: str, entry: os.DirEntry[str], top: str, *, is_thorough: bool) -> Iterator[str]:
+    """A peer that finds the same mark or inode sees the same disk."""
+    yield path
+    if top != os.curdir and entry.is_dir():
+        yield f"inode {path}={directory_mark(entry.path)}"
+    elif top == os.curdir and is_thorough:
+        yield f"{path}={file_mark(path)}"
 
 
 def _entries_of(folder: str, most: int) -> list[os.DirEntry[str]] | None:

@@ -3,7 +3,7 @@
 Code often takes a missing file of settings for an empty one, as `load_dotenv` does. So the error is no
 `OSError`, which such code would catch. If it catches all errors, a notice fails the run, and a launched
 script fails at its exit. Such a script's list also has the other files and the variables that it names, and
-which were not sent.
+which were not sent. It may only be about to make such a file, so it fails at its exit, unless it has.
 
 Shell: reads the job's list of these files.
 """
@@ -52,7 +52,7 @@ class MissedKeys:
                     places.append(folder.place_of(path))
                 self._shown |= dict.fromkeys(map(os.path.realpath, places), shown)
             for place, shown in list(self._shown.items()):  # a folder that holds only keys is missing too
-                while not os.path.exists(place := os.path.dirname(place)):
+                while not (self._remedies.get(shown) or os.path.exists(place := os.path.dirname(place))):
                     self._shown.setdefault(place, shown)
         self._names = set(map(os.path.basename, self._shown))
 
@@ -95,7 +95,13 @@ class MissedKeys:
         if hooks.asker()[0] not in (frame_owners.USER, frame_owners.LIBRARY):
             return
         self.sought.add(shown)
-        raise InputError(self.refusal(shown)) from None
+        if shown.startswith("$") or not self._remedies.get(shown):
+            raise InputError(self.refusal(shown)) from None
+
+    def still_missed(self) -> set[str]:
+        """Return what was sought, without the files that a launched script has made since."""
+        places = ((place, shown) for place, shown in self._shown.items() if self._remedies.get(shown))
+        return self.sought - {shown for place, shown in places if os.path.exists(place)}
 
     def refusal(self, shown: str) -> str:
         """Return the error for something that was sought."""
@@ -111,8 +117,9 @@ class MissedKeys:
 
 def _fail_at_exit(keys: MissedKeys) -> None:
     """The script may have caught the error."""
-    if keys.sought:
-        print(keys.refusal(min(keys.sought)), file=sys.stderr, flush=True)
+    _listening.close()
+    if missed := keys.still_missed():
+        print(keys.refusal(min(missed)), file=sys.stderr, flush=True)
         os._exit(1)
 
 

@@ -24,6 +24,7 @@ from mapreduce.tasks.access_tracing import notices as kinds
 from mapreduce.tasks.access_tracing.notices import Notice, parsed
 
 _OF_VARIABLES = (kinds.VARIABLE, kinds.LIBRARY_VARIABLE, kinds.DEFAULT)
+_OF_MACHINES = ("/tmp/", "/var/", "/private/", "/dev/")
 HOME = "~"
 
 
@@ -77,7 +78,9 @@ def _may_differ(notice: Notice, known: bytes, *, lacks_dotenv: bool) -> bool:
             may_have = (MASK in notice.subject and not found) or _may_have(path, notice, known)
             return may_have and "__pycache__" not in path.parts and not _was_at_home(notice, known)
         case kinds.WROTE | kinds.LOST:
-            is_wanted = not path.is_absolute() and path.parts[:1] != (HOME,)
+            is_wanted = (not path.is_absolute() and path.parts[:1] != (HOME,)) or _is_left(
+                path, notice, known
+            )
             return is_wanted and not _is_excluded(path, known) and not _was_at_home(notice, known)
         case kinds.PROGRAM:
             return notice.mark != kinds.SOUGHT  # the submitter may lack it too
@@ -117,6 +120,13 @@ def _may_have(path: PurePosixPath, notice: Notice, known: bytes) -> bool:
         if digest(str(folder)) in known:
             return not is_elsewhere or notice.mark == kinds.NO_FOLDER
     return False
+
+
+def _is_left(path: PurePosixPath, notice: Notice, known: bytes) -> bool:
+    """Whether a file outside the project is an output, on another disk than the submitter's."""
+    _, folder, writer, *_ = (*notice.mark.split("@"), "", "")
+    is_of_machine = "/." in str(path) or str(path).startswith(_OF_MACHINES) or writer == kinds.BY_LIBRARY
+    return not is_of_machine and digest(f"inode {path.parent}={folder}") not in known
 
 
 def _was_at_home(notice: Notice, known: bytes) -> bool:

@@ -144,8 +144,9 @@ class VersionWalk(Digests):
         if not any(callable(blank.holder) and not blank.name for blank in self.blanks):
             return
         for (_, name), content in sorted(changed_caches(reach([self._root])).items()):
-            self.blanks[:] = [blank for blank in self.blanks if blank.holder is not content.cached]
-            self.run([(f"`{name}`", content.results)])
+            if content.results:
+                self.blanks[:] = [blank for blank in self.blanks if blank.holder is not content.cached]
+                self.run([(f"`{name}`", content.results)])
 
     def _follow_edited_files(self) -> None:
         """Workers run a module's file as it is now, and their results are not those of the imported code."""

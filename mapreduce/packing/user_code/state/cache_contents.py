@@ -1,40 +1,40 @@
 """Finds the results in a `functools.cache` that the program has changed, as in `get_settings().tax = 0.2`.
 
 A cache begins empty in a worker, since it usually holds what belongs to one process, such as a client. Its
-content travels only if the program itself names the function, and
+content travels only if the program's own code shows a change: it assigns or fills a result, or hands one to a
+method or helper that does so, and that the job does not use. A comparison would have to repeat the call.
 
-- visibly assigns or fills a result, or
-- the result of the call without arguments differs from what two new calls agree on. No other call is
-  repeated, since it may be paid for.
-
-Shell: looks at the frames of this process, and calls the user's functions.
+Shell: looks at the frames of this process, and fills caches.
 """
 
 from __future__ import annotations
 
 import pickle
-from collections.abc import Iterable, Iterator
-from contextlib import suppress
-from functools import _lru_cache_wrapper, lru_cache
+from collections.abc import Iterator
+from functools import _lru_cache_wrapper
+from inspect import getattr_static
 from types import FunctionType
 from typing import Any
-from weakref import WeakKeyDictionary
 
 from mapreduce.packing.user_code.decorated import table_of
-from mapreduce.packing.user_code.state.bytecode import CHANGING_METHODS, Path, uses_of
+from mapreduce.packing.user_code.state.bytecode import (
+    ASSIGNS,
+    CALLS,
+    CHANGING_METHODS,
+    FILLS,
+    Path,
+    changes_of,
+    uses_of,
+)
 from mapreduce.packing.user_code.state.definitions import is_own, module_of
-from mapreduce.packing.user_code.state.heap import PLAIN
-from mapreduce.packing.user_code.state.reach import GlobalName, Reach
+from mapreduce.packing.user_code.state.reach import GlobalName, Reach, held_at
 from mapreduce.packing.user_code.state.script_code import Scope, script_scopes
 from mapreduce.packing.user_code.state.variables import wrapped
 from mapreduce.packing.user_code.trial_pickles import small_pickle
 
 _Call = tuple[tuple[Any, ...], dict[str, Any]]
 _MAY_WRAP = (_lru_cache_wrapper, FunctionType, staticmethod, classmethod)
-_CHANGED = "changed"
-_UNSTEADY = "differs in each call"
-# The digest of what a call without arguments gives, or one of these two words.
-_baselines: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
+_SETTING = ("setattr", "parse_args", "parse_known_args")  # these assign to an argument
 
 
 class CacheContent:
@@ -51,14 +51,20 @@ class CacheContent:
 
 
 def changed_caches(found: Reach) -> dict[GlobalName, CacheContent]:
-    """Return the content of the changed caches among what a walk has found."""
-    used = [one for one in _cached_functions(found) if one.cache_info().currsize]
-    scopes = script_scopes(found) if used else []
-    return {
-        (module_of(cached), f"{cached.__qualname__}()"): CacheContent(cached)
-        for cached in used
-        if _is_changed(cached, scopes)
-    }
+    """Return the content of the caches that the program changes, among what a walk has found."""
+    functions = _cached_functions(found)
+    scopes = script_scopes(found) if functions else []
+    changed = {}
+    for cached in functions:
+        naming = [scope for scope in scopes if cached.__name__ in uses_of(scope.code).names]
+        if not naming:
+            continue
+        content = CacheContent(cached)
+        changes = {how for scope in naming for how in _changes_of_results(scope, content, found)}
+        # What cannot be pickled, and is only filled, is a store outside this process.
+        if ASSIGNS in changes or (changes and small_pickle(content.results)):
+            changed[module_of(cached), f"{cached.__qualname__}()"] = content
+    return changed
 
 
 def _cached_functions(found: Reach) -> dict[Any, None]:
@@ -67,57 +73,43 @@ def _cached_functions(found: Reach) -> dict[Any, None]:
     return dict.fromkeys(one for one in inner if is_own(module_of(one)))
 
 
-def _is_changed(cached: Any, scopes: Iterable[Scope]) -> bool:
-    from mapreduce.packing.user_code.state.digests import digest_of
+def _changes_of_results(scope: Scope, content: CacheContent, found: Reach) -> Iterator[str]:
+    """Yield `ASSIGNS` or `FILLS` for each statement of a scope that changes one of a cache's results."""
+    from mapreduce.packing.user_code.state.data_flow import RESULT, data_flow_of
 
-    if _baselines.get(cached) == _CHANGED:  # and so it stays: a warm worker may hold the other value
-        return True
-    naming = [scope for scope in scopes if cached.__name__ in uses_of(scope.code).names]
-    if not naming:
-        return False
-    changes = {how for scope in naming for how in _changes_of_results(scope, cached.__name__)}
-    # What cannot be pickled, and is only filled, is a store outside this process.
-    is_changed = "assigns" in changes or bool(changes and small_pickle(CacheContent(cached).results))
-    if not is_changed and () in table_of(cached) and _baselines.get(cached) != _UNSTEADY:
-        result = cached()
-        if type(result) in PLAIN or not small_pickle(result):
-            return False
-        present = digest_of(result)
-        if cached not in _baselines:
-            _baselines[cached] = _UNSTEADY
-            with suppress(Exception):  # the user's function may raise anything
-                new = digest_of(cached.__wrapped__())
-                if new == present or new == digest_of(cached.__wrapped__()):
-                    _baselines[cached] = new
-        is_changed = _baselines[cached] not in (present, _UNSTEADY)
-    if is_changed:
-        _baselines[cached] = _CHANGED
-    return is_changed
+    flow = data_flow_of(scope.code)
+    call = (content.cached.__name__, RESULT)
+    rebound = {name for name, path in flow.assigned if path[-2:] != call}  # as by `table = table.copy()`
+    holders = {name for name, _ in flow.assigned} - rebound
 
-
-@lru_cache(256)  # each job asks
-def _flow_of(code: Any) -> Any:
-    from mapreduce.packing.user_code.state.data_flow import DataFlow
-
-    return DataFlow(code)
-
-
-def _changes_of_results(scope: Scope, function: str) -> Iterator[str]:
-    """Yield "assigns" or "fills" for each statement that changes what a function of this name returns."""
-    from mapreduce.packing.user_code.state.data_flow import RESULT
-
-    flow = _flow_of(scope.code)
-
-    def is_of_result(path: Path, holders: Iterable[str] = ()) -> bool:
+    def is_of_result(path: Path) -> bool:
         if RESULT not in path:
             return bool(path) and path[0] in holders
-        return path.count(RESULT) == 1 and path[path.index(RESULT) - 1] == function
+        return path.count(RESULT) == 1 and path[: path.index(RESULT) + 1][-2:] == call
 
-    holders = {name for name, path in flow.assigned if is_of_result(path) and path[-1] == RESULT}
-    filled = [call.callee[:-1] for call in flow.calls if CHANGING_METHODS.intersection(call.callee[-1:])]
-    for path in (*flow.changed, *filled):
-        if is_of_result(path, holders):
-            yield "fills" if path in (*flow.gathered, *filled) else "assigns"
+    for path in filter(is_of_result, flow.changed):
+        yield FILLS if path in flow.gathered else ASSIGNS
+    for callee, arguments, _ in flow.calls:
+        name = callee[-1] if callee else ""
+        if is_of_result(callee[:-1]):
+            methods = (getattr_static(result, name, None) for _, result in content.results[:1])
+            if name in CHANGING_METHODS or any(_changes_argument(one, found, most=1) for one in methods):
+                yield FILLS
+        elif callee and any(map(is_of_result, arguments)):
+            helper = held_at(callee, scope.namespace)[2]
+            if name in _SETTING or _changes_argument(helper, found, most=len(arguments)):
+                yield FILLS
+
+
+def _changes_argument(function: object, found: Reach, *, most: int) -> bool:
+    """Whether a function of the user's that the job does not call changes one of its first arguments."""
+    if type(function) is not FunctionType or not is_own(module_of(function)):
+        return False
+    code = function.__code__
+    if code.co_name in found.names:
+        return False
+    changed = (path[0] for how, path in changes_of(code) if how != CALLS)
+    return "setattr" in code.co_names or not set(code.co_varnames[:most]).isdisjoint(changed)
 
 
 def _calls_of(cached: Any) -> Iterator[_Call]:

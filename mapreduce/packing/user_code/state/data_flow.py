@@ -8,6 +8,7 @@ Opcodes vary between Python versions, so those that only compute are run by thei
 from __future__ import annotations
 
 import dis
+from functools import lru_cache
 from itertools import pairwise
 from types import CodeType
 from typing import NamedTuple
@@ -151,3 +152,6 @@ class DataFlow:
         """Return the top values, lowest first. An exception handler begins without the stack below it."""
         popped = [self._stack.pop() if self._stack else NEW for _ in range(count)]
         return popped[::-1]
+
+
+data_flow_of = lru_cache(1024)(DataFlow)

@@ -127,7 +127,7 @@ def _mark_dependent_on_arguments(unchanged: Mapping[GlobalName, ValueSnapshot], 
     if not places:
         return
     hashes = [unchanged[place].pickle_hash for place in places]
-    answer = _ask_new_process([*_question(places, job_file), hashes, sys.argv[:1], False])
+    answer = _ask_new_process([*_question(places, job_file), hashes, sys.argv[:1]])
     if answer is None:  # a worker's second try fails too
         return
     for (module, name), mark in zip(places, answer.marks, strict=True):
@@ -171,11 +171,7 @@ def _checked_by_second_import(
 ) -> tuple[Answer, set[GlobalName]]:
     """Return an answer with its `steady` marks, and the globals that get another value at each import."""
     doubts = _doubts(first, here)
-    second = (
-        _import_anew({place: here[place] for place in doubts}, job_file, shares_seed=False)
-        if doubts
-        else None
-    )
+    second = _import_anew({place: here[place] for place in doubts}, job_file) if doubts else None
     if second is None:
         return first, set()
     steady = []
@@ -192,13 +188,11 @@ def _question(places: Collection[GlobalName], job_file: str | None) -> list[obje
     return [list(map(str, sys.path)), job_file, list(places)]
 
 
-def _import_anew(
-    here: Mapping[GlobalName, ValueSnapshot], job_file: str | None, *, shares_seed: bool = True
-) -> Answer | None:
+def _import_anew(here: Mapping[GlobalName, ValueSnapshot], job_file: str | None) -> Answer | None:
     hashes = [snapshot.pickle_hash for snapshot in here.values()]
     setup = present_setup()
     argv = setup.argv if setup is not None else ["-c"]  # as workers have it
-    answer = _ask_new_process([*_question(here, job_file), hashes, argv, shares_seed])
+    answer = _ask_new_process([*_question(here, job_file), hashes, argv])
     if answer is not None and answer.reads_arguments and len(argv) > 1:
         _argument_readers.update(module for module, _ in here)
     return answer

@@ -24,7 +24,7 @@ from __future__ import annotations
 import builtins
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator, Sized
-from functools import lru_cache, partial
+from functools import partial
 from inspect import getattr_static
 from io import IOBase
 from itertools import takewhile
@@ -41,7 +41,7 @@ from mapreduce.packing.user_code.state.bytecode import (
     bound_by_imports,
     nested,
 )
-from mapreduce.packing.user_code.state.data_flow import RESULT, SUPER, CallSite, DataFlow
+from mapreduce.packing.user_code.state.data_flow import RESULT, SUPER, CallSite, data_flow_of
 from mapreduce.packing.user_code.state.definitions import closed_values, is_own
 from mapreduce.packing.user_code.state.reach import Named, Reach, reach
 from mapreduce.packing.user_code.whose_code import is_users_file, places_of
@@ -62,7 +62,6 @@ _CHANGING_FIRST_ARGUMENT = frozenset(
 )
 
 # A plan asks several questions about the same code, and a loop asks them in each round.
-_data_flow = lru_cache(1024)(DataFlow)
 
 
 def may_carry_state(functions: Iterable[object], *, is_broad: bool = False) -> bool:
@@ -206,7 +205,7 @@ class _Scope:
         self._name = function.__name__
         self._closure = code.co_freevars
         self._outer = function.__globals__ | closed_values(function)
-        self._flows = list(map(_data_flow, nested(code)))
+        self._flows = list(map(data_flow_of, nested(code)))
         self._locals = {name for block in nested(code) for name in (*block.co_varnames, *block.co_cellvars)}
         imports = bound_by_imports(code)
         self._shared = {name for name, (module, _) in imports.items() if is_own_import(module)} | {"cls"}

@@ -29,9 +29,10 @@ from mapreduce.records.inputs.remarks import Remarks, hidden_in
 from mapreduce.records.inputs.split_planning import InputSource, expand
 from mapreduce.records.outputs.publishing import folders_of
 from mapreduce.reports.traces.run_summary import COMMANDS_DONE, COMMANDS_FAILED, FAILED_COMMANDS, count_lines
+from mapreduce.system.exclusions import without_excluded
 from mapreduce.system.key_files import is_key_file
 from mapreduce.system.optional_files import names_in
-from mapreduce.system.plain_text import counted, plain_lines
+from mapreduce.system.plain_text import counted, plain_lines, some_of
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.system.whole_files import entries_below
@@ -128,7 +129,7 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     destination = None
     local_inputs = {file.name for file in files if not is_url(file.path)}
     new_files = NewFiles(local_inputs, appends=">>" in command) if output is None else None
-    named = _with_files_of_scripts(mentions_of(command), files)
+    named = _with_files_of_scripts(mentions_of(command), files, is_told=bool(peers) and not given["quiet"])
     side_files = _side_files([*named.files, *given["side_file"]])  # the option wins if names clash
 
     def missed_in_folder(name: str) -> str:
@@ -171,11 +172,14 @@ def each(command: str, inputs: Sequence[str], output: str | None, **given: Any) 
     return FAILED if receiver.failures else 0
 
 
-def _with_files_of_scripts(named: Mentions, inputs: Iterable[InputSource]) -> Mentions:
+def _with_files_of_scripts(named: Mentions, inputs: Iterable[InputSource], *, is_told: bool) -> Mentions:
     """Add the files that a command's scripts name or match, apart from its inputs."""
     known = {*map(os.path.normpath, named.files), *(os.path.normpath(file.name) for file in inputs)}
     added = sorted(set(map(os.path.normpath, filter(os.path.isfile, named.unsent))) - known)
-    return named._replace(files=[*named.files, *added], keys=[*named.keys, *filter(is_key_file, added)])
+    keys = list(filter(is_key_file, added))
+    if is_told and (sent := [path for path in without_excluded(added) if path not in keys]):
+        click.echo(plain_lines(f"sending what its scripts name: {some_of(sent, 5)}"), err=True)
+    return named._replace(files=[*named.files, *added], keys=[*named.keys, *keys])
 
 
 def _beside(name: str, words: Iterable[str]) -> list[str]:
@@ -253,7 +257,6 @@ def _run(
     from mapreduce.interfaces.sessions.session import session
     from mapreduce.packing.user_code.environment import own_zone, variables_of
     from mapreduce.reports.report.progress import Reporter
-    from mapreduce.system.exclusions import without_excluded
     from mapreduce.system.machine_variables import PEERS_OWN
 
     try:

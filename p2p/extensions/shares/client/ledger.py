@@ -322,7 +322,9 @@ class Ledger:
                 continue
             if latest.authors and all(self._is_repeated(one, latest.site, retries) for one in latest.authors):
                 yield path, True
-            elif _RANDOM_NAME.search(path) and any(self._repeats(retry, latest) for retry in retries):
+            elif _RANDOM_NAME.search(path.rpartition("/")[2]) and any(
+                self._repeats(retry, latest) for retry in retries
+            ):
                 yield path, False
 
     def _bury(self, path: str, version: Version) -> None:

@@ -33,12 +33,20 @@ class Shop:
     @functools.cache
     def rates(): return [0]
 @functools.cache
+def through_helper(): return Settings()
+def configure(settings): settings.tax = 5
+@functools.cache
+def by_name(): return Settings()
+@functools.cache
+def copied(): return {"pid": os.getpid()}
+@functools.cache
 def client(): return {"lock": threading.Lock(), "pid": os.getpid()}
 @functools.cache
 def ask(prompt): note(prompt); return {"pid": os.getpid()}
 
 def price(net):
-    own = client()["pid"] == ask("hi")["pid"] == os.getpid()
+    own = client()["pid"] == ask("hi")["pid"] == copied()["pid"] == os.getpid()
+    net += through_helper().tax + by_name().tax
     return net, assigned().tax, through_method().tax, of_region("eu", year=1)["tax"], Shop.rates()[-1], own
 """
 CHANGING = """
@@ -49,6 +57,11 @@ def main():
     region = of_region("eu", year=1)
     region["tax"] = 3
     Shop.rates().append(4)
+    configure(through_helper())
+    setattr(by_name(), "tax", 6)
+    copy = copied()
+    copy = dict(copy)
+    copy["more"] = 1
     print(client() and ask("hi") and open("calls").read().split())
     print(rr.items([7]).map(price).collect(), open("calls").read().split())
 main()
@@ -59,7 +72,7 @@ main()
 def test_a_cached_result_travels_only_if_the_script_has_changed_it_and_no_other_call_is_repeated(head):
     Path("conf.py").write_text(GETTERS)
     Path("main.py").write_text(head + CHANGING)
-    assert python("main.py") == ["['hi']", "[(7, 1, 2, 3, 4, True)] ['hi', 'hi']"]
+    assert python("main.py") == ["['hi']", "[(18, 1, 2, 3, 4, True)] ['hi', 'hi']"]
 
 
 @pytest.mark.slow
@@ -71,6 +84,19 @@ def test_a_changed_cached_result_counts_for_reuse(verb):
         f"assigned().tax = int(sys.stdin.read())\nprint(rr.items([10]).{verb}.collect())"
     )
     assert [python("main.py", stdin=tax) for tax in "12"] == [["[11]"], ["[12]"]]
+
+
+@pytest.mark.slow
+def test_an_executor_sees_a_change_of_a_result_that_was_not_cached_at_its_first_call():
+    Path("conf.py").write_text(GETTERS + "def taxed(): return assigned().tax")
+    script = """
+import ringreduce as rr, conf
+with rr.Executor(1, on="local") as executor:
+    for tax in (1, 2, 3):
+        print(executor.submit(conf.taxed).result())
+        conf.assigned().tax = tax
+"""
+    assert python("-c", script) == ["0.0", "1", "2"]
 
 
 @pytest.mark.parametrize("typed", [False, True])
@@ -98,25 +124,31 @@ def test_the_cache_of_a_class_cannot_travel():
 
 
 BY_NAME = """
-import threading, ringreduce as rr
+import sqlite3, threading, types, ringreduce as rr
+DATABASE = types.SimpleNamespace(word='opensesame')
 API_KEY, HEADERS = "sk-abc123def456ghi789", {"Authorization": "Bearer abc123def456ghi789x"}
 LOCK, LARGE, SUFFIX, NAMED_TOKEN = threading.Lock(), bytes(17 << 20), "!", "zz123456789abcdefgh"
 def clean_name(text): return text.title() + globals()["SUFFIX"]
 def clean_key(text): return API_KEY
 def clean(kind, text): return globals().get("clean_" + kind, str)(text)
 def use(name):
-    try: return len(globals()[name])
+    try: return len(globals()[name] or '')
     except Exception as error: return "was not sent" in str(error)
 rows = rr.items([("name", "anna berg"), ("other", "x")])
 print(rows.map(clean).collect())
-names = rr.items(["API_KEY", "HEADERS", "LOCK", "LARGE", "clean_key", "rows", "NAMED_TOKEN"])
+names = rr.items(["API_KEY", "HEADERS", "LOCK", "LARGE", "clean_key", "rows", "DATABASE", "NAMED_TOKEN"])
 print(names.map(lambda name: name if NAMED_TOKEN else "").map(use).collect())
+def lazy(n):
+    if "db" not in globals(): globals()["db"] = sqlite3.connect(":memory:")
+    return globals()["db"].execute("select ?", [n]).fetchone()[0]
+def by_constant(n): return globals().get("DATABASE").word
+print(lazy(1), rr.items([2]).map(lazy).collect(), rr.items([1]).map(by_constant).collect())
 """
 
 
 def test_globals_finds_what_can_travel_and_fails_for_secrets_and_the_rest():
     Path("main.py").write_text(BY_NAME)
-    assert python("main.py") == ["['Anna Berg!', 'x']", "[True, True, True, True, True, True, 19]"]
+    assert python("main.py") == ["['Anna Berg!', 'x']", str([True] * 7 + [19]), "1 [2] ['opensesame']"]
 
 
 DRAWING = """
@@ -136,7 +168,8 @@ def test_what_each_import_makes_anew_is_the_scripts_unless_it_is_a_client_or_scr
     monkeypatch.setenv("TMPDIR", str(Path.cwd()))
     Path("work.py").write_text(DRAWING)
     script = """
-import os, work, ringreduce as rr
+import atexit, os, shutil, work, ringreduce as rr
+atexit.register(shutil.rmtree, work.SCRATCH)
 (began, has_own_client, scratch), = rr.items([0]).map(work.save).collect()
 print(os.listdir(work.OUT), began == work.BEGAN.at, has_own_client, scratch in vars(work).values())
 try: print(rr.items([0]).map(work.log).collect() == [work.LOG.name])

@@ -83,7 +83,19 @@ def test_a_file_that_a_task_has_used_is_doubted_unless_it_is_the_submitters(kind
     assert not doubted(
         Notice(kind, "data/a", here, host_name()), Notice(kind, absolute, "2:3@1", host_name())
     )
-    assert not doubted(Notice(kind, "/opt/a", "2:3@1", "another"))
+    assert doubted(Notice(kind, "/opt/a", "2:3@1", "another")) == ["/opt/a"] * (kind == kinds.WROTE)
+
+
+def test_an_output_outside_the_project_is_doubted_unless_its_disk_is_shared(doubted, monkeypatch) -> None:
+    monkeypatch.setenv("HOME", str(home := Path.cwd()))
+    monkeypatch.chdir("data")
+    (home / "thumbs").mkdir()
+    on_shared_disk = Notice(
+        kinds.WROTE, f"{home}/thumbs/new", f"2:3@{directory_mark(f'{home}/thumbs')}", "another"
+    )
+    of_machine = [Notice(kinds.WROTE, path, "2:3@1", "another") for path in ("/tmp/a", "/srv/.state/a")]
+    assert not doubted(on_shared_disk, *of_machine, Notice(kinds.WROTE, "/srv/a", "2:3@1@library", "another"))
+    assert doubted(on_shared_disk._replace(mark="2:3@1")) == [f"{home}/thumbs/new"]
 
 
 def test_a_miss_in_the_home_is_doubted_if_the_submitters_has_that_name(doubted, monkeypatch) -> None:

@@ -170,6 +170,20 @@ def test_a_command_that_lists_the_folder_of_its_file_fails_until_it_has_that_fol
     assert ringreduce(*command, "--side-file", "in").stdout == "a\nb\nc\n"
 
 
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("tool.py", '"""Give it one of *.csv, such as \'a.csv\'."""\nprint("see a.csv"), open("a.lst")'),
+        ("tool.sh", 'echo "usage: $0 *.csv"\ncat *.lst # not a.csv'),
+    ],
+)
+def test_a_file_in_a_scripts_comment_or_message_does_not_travel(name: str, text: str) -> None:
+    Path(name).write_text(text)
+    Path("a.csv").touch()
+    Path("a.lst").touch()
+    assert mentions_of(f"run {name}").unsent == ["a.lst", name]
+
+
 def test_a_named_file_that_is_replaced_by_one_of_the_same_size_and_time_is_another_version() -> None:
     versions = []
     for text in ("rate=1", "rate=1", "rate=2"):

@@ -228,6 +228,7 @@ except OSError:
         ("os.path.exists('rules/' + 'a')", "--input rules"),
         ("os.getenv('STAGE')", "--env STAGE"),
         ("print('stop.txt', 'STAGE')", ""),
+        ("os.makedirs('rules/new', exist_ok=True)", ""),
     ],
 )
 def test_a_script_fails_if_it_misses_what_it_names(

@@ -11,7 +11,7 @@ import gc
 import json
 import os
 import sys
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from importlib import import_module
 from typing import Any
 
@@ -36,11 +36,9 @@ class _ArgumentReads:
 
 def main() -> None:
     """Answer one request, and exit."""
-    from mapreduce.tasks.drawing.unseeded_draws import equal_in_all_workers
-
     gc.set_threshold(100_000)  # nearly all that imports make stays alive
     analyses.uses_disk = False
-    sys.path[:], job_file, places, hashes, argv, shares_seed, edited = json.load(sys.stdin)
+    sys.path[:], job_file, places, hashes, argv, edited = json.load(sys.stdin)
     serve(Source(module, path, text.encode("latin-1")) for module, path, text in edited)
     reads = _ArgumentReads()
     sys.argv = WatchedArguments(argv, reads)
@@ -48,8 +46,7 @@ def main() -> None:
         os.dup2(2, 1)  # for what the modules print
         watch = InputWatch()
         modules = {}
-        drawing = equal_in_all_workers(b"of all probes", ()) if shares_seed else nullcontext()
-        with protecting_files() as findings, drawing:
+        with protecting_files() as findings:
             if job_file is not None:
                 load_file(job_file)
             for module in dict.fromkeys(module for module, _ in places):
