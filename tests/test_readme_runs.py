@@ -89,6 +89,19 @@ def test_the_paid_call_labels_each_line_and_a_rerun_reuses_every_label(tmp_path,
 
 
 @pytest.mark.slow
+def test_the_paid_call_moves_to_a_ring_with_its_labels(tmp_path, tmp_path_factory):
+    shutil.copy(ROOT / "README.md", tmp_path)
+    (tmp_path / "label.py").write_text(program("label.py"))
+    (block,) = [text for _, text in BLOCKS if text.startswith("$ ringreduce up")]
+    _, *after_up = (command for command, _ in exchanges_in(block))
+    with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
+        terminal.output_of(LABEL)
+        labelled = sum(row["label"] is not None for row in labels_in(tmp_path))
+        terminal.start_ring()
+        assert f"reused {labelled} rows" in terminal.output_of("\n".join(after_up))
+
+
+@pytest.mark.slow
 def test_the_blocks_run_in_order(tmp_path):
     clone = shutil.copytree(ROOT, tmp_path / "clone", ignore=NOT_IN_A_CLONE)
     (tmp_path / "bin").mkdir()

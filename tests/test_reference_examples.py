@@ -84,12 +84,7 @@ class Place(NamedTuple):
 def ring(tmp_path_factory):
     home = tmp_path_factory.mktemp("ring")
     with terminal_in(home, home) as terminal:
-        addresses = []
-        for _ in range(3):
-            join = f"--join {addresses[0]}" if addresses else ""
-            shown = terminal.run(f"ringreduce peer --listen 127.0.0.1:0 --slots 1 {join} 2>> peers.log &")
-            addresses += re.findall(r"(?m)^ready (\S+)", shown)
-        yield Place(addresses[0], home)
+        yield Place(terminal.start_ring(), home)
 
 
 @pytest.fixture

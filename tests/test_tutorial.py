@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.transcripts import blocks_of, exchanges_in, terminal_in
+from tests.transcripts import BARE_PEER, blocks_of, exchanges_in, terminal_in
 
 PAGE = Path(__file__).parents[1] / "docs" / "tutorial.md"
 BLOCKS = blocks_of(PAGE)
@@ -39,4 +39,8 @@ def test_the_tutorial_gives_what_it_shows(terminal, tmp_path):
             file.write_text(file.read_text().replace(old[1:], new[1:]))
         else:
             for command, expected in exchanges_in(text):
-                terminal.replay(command, expected)
+                # `up` and `chaos` would start peers that have the reader's home and files.
+                if BARE_PEER and command.startswith("ringreduce up"):
+                    terminal.start_ring()
+                elif not (BARE_PEER and command.startswith(("ringreduce chaos", "ringreduce down"))):
+                    terminal.replay(command, expected)

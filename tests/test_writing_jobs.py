@@ -10,7 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from ringreduce import LocalSwarm
+
+from tests.transcripts import terminal_in
 
 pytestmark = pytest.mark.slow
 
@@ -68,7 +69,7 @@ def shell(command: str, home: Path, **variables: str) -> tuple[str, str, int]:
         capture_output=True,
         text=True,
         check=False,
-        timeout=120,
+        timeout=300,  # bare peers must first receive DuckDB, Polars and pyarrow
     )
     return done.stdout, done.stderr, done.returncode
 
@@ -82,11 +83,15 @@ def test_the_examples_give_what_the_page_shows(home: Path) -> None:
         assert shell(command, home) == (shown, "", 0), command
 
 
-def test_the_examples_give_the_same_on_a_swarm_with_more_partitions_than_keys(home: Path) -> None:
+def test_the_examples_give_the_same_on_a_swarm_with_more_partitions_than_keys(
+    home: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     (home / "site").mkdir()
     (home / "site" / "sitecustomize.py").write_text(ON_SWARM)
-    with LocalSwarm(peers=3) as swarm:
-        ring = {"RINGREDUCE_PEER": swarm.peers[0], "RINGREDUCE_KEYS": str(swarm.keys_directory)}
+    peers = tmp_path_factory.mktemp("ring")
+    with terminal_in(peers, peers) as terminal:
+        keys = peers / ".local/state/ringreduce/default"
+        ring = {"RINGREDUCE_PEER": terminal.start_ring(), "RINGREDUCE_KEYS": str(keys)}
         for_scripts = {**ring, "RINGREDUCE_ON": "swarm", "PYTHONPATH": f"{home / 'site'}:{ROOT}"}
         for command, shown in commands(home):
             if command.startswith("ringreduce run"):

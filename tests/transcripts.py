@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import random
 import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -16,6 +17,8 @@ from pathlib import Path
 PORTS = ("7700", "7710", "7720")  # as the pages name them
 DONE = "the command has ended"
 QUIET_PORTS = range(24_000, 32_000, 2)  # the system gives none of these to an outgoing connection
+# `python -m tools.release.bare_peers` names a program here that stands in for `ringreduce peer`.
+BARE_PEER = os.environ.get("BARE_PEER")
 
 
 def blocks_of(page: Path) -> list[tuple[str, str]]:
@@ -60,6 +63,8 @@ class Terminal:
         command = command.replace("up localhost", f"up localhost --port {self._ports[PORTS[0]]}")
         for port, free in self._ports.items():
             command = command.replace(f"127.0.0.1:{port}", f"127.0.0.1:{free}")
+        if BARE_PEER:
+            command = command.replace("ringreduce peer ", f"{shlex.quote(BARE_PEER)} ")
         is_peer = command.endswith("&")
         # A peer that fails prints an error instead. Other commands must not read the shell's input.
         last = ("ready ", "error: ") if is_peer else (DONE,)
@@ -79,6 +84,24 @@ class Terminal:
         shown = self.run(command)
         assert has_in_order(shown, expected), f"$ {command}\n{shown}"
         assert "Traceback" in expected or "Traceback" not in shown, f"$ {command}\n{shown}"
+
+    def output_of(self, commands: str) -> str:
+        """Return all that some lines of commands show. Each must succeed."""
+        shown = self.run(f"(set -e\n{commands}\n); echo exit code $?")
+        assert shown.endswith(f"exit code 0\n{DONE}\n"), f"$ {commands}\n{shown}"
+        return shown.removesuffix(f"exit code 0\n{DONE}\n")
+
+    def start_ring(self) -> str:
+        """Start three peers for the later commands, and return the address of one."""
+        addresses: list[str] = []
+        for _ in range(3):
+            join = f"--join {addresses[0]}" if addresses else ""
+            peer = f"ringreduce peer --listen 127.0.0.1:0 --slots 1 {join} 2>> ~/peers.log"
+            shown = self.run(f"{peer} || echo error: $(tail -n 5 ~/peers.log) &")
+            assert shown.startswith("ready "), shown
+            addresses.append(shown.split()[1])
+        self.run(f"export RINGREDUCE_PEER={addresses[0]}")
+        return addresses[0]
 
 
 @contextmanager

@@ -33,7 +33,7 @@ TESTS = (
     "tests/mapreduce/records/inputs/test_store_requests.py",
 )
 _MICROMAMBA = threading.Lock()  # its calls share one cache of packages
-_NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist")
+NOT_SOURCE = shutil.ignore_patterns(".*", "__pycache__", "*.egg-info", "*.so", "build", "dist")
 
 
 def find_python(version: str, scratch: Path) -> str:
@@ -85,7 +85,7 @@ def main() -> None:
     parser.add_argument("--tests", nargs="+", default=TESTS, metavar="PATH", help="run these tests instead")
     arguments = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, environment(sys.executable, *BUILD_TOOLS) as tools:
-        tree = Path(shutil.copytree(ROOT, Path(directory, "tree"), ignore=_NOT_SOURCE))
+        tree = Path(shutil.copytree(ROOT, Path(directory, "tree"), ignore=NOT_SOURCE))
         # This builds the wheel from the source distribution.
         run(tools, "-m", "build", "--quiet", "--no-isolation", cwd=tree)
         for source in ("mapreduce", "membership", "p2p", "ringreduce.egg-info"):

@@ -14,6 +14,7 @@ from pathlib import PurePosixPath
 from posixpath import dirname
 
 from tools.release.__main__ import TESTS
+from tools.release.bare_peers import EXAMPLES
 from tools.release.environments import ROOT
 
 
@@ -39,6 +40,7 @@ _COMPILED = ("*.c", "*.h", "mapreduce/records/compiled", "pyproject.toml")
 _BACKENDS = ("mapreduce/extensions/backends", "tests/mapreduce/extensions/backends", "tools/checks/engines")
 _TEST_DATA = ("tests/scenarios", "tests/stored")
 _MANUAL = ("docs", "README.md")
+_EXAMPLE_TESTS = ("tests/transcripts.py", *(test.partition("::")[0] for test in EXAMPLES))
 # The last release; or a later commit, if code has only been moved and renamed until then.
 _UNCHANGED_UNTIL = "d6710fc17"
 # It uses one core, and fails by itself before 20 minutes have passed.
@@ -75,6 +77,10 @@ PARTS = {
     "table": Part((*_PYTHON, "tools.chaos", "table", "--runs", "1"), (*_PRODUCT, "tools/chaos")),
     "chaos": Part((*_PYTHON, "tools.chaos", "ci"), (*_PRODUCT, "tools/chaos")),
     "packages": Part((*_PYTHON, "tools.release"), (*_PRODUCT, "tools/release", *TESTS)),
+    "bare": Part(
+        ("bash", ".ci/on-quick-disk", *_PYTHON, "tools.release.bare_peers"),
+        (*_PRODUCT, *_MANUAL, *_EXAMPLE_TESTS, "tools/release"),
+    ),
     "spark": Part((*_PYTHON, "tools.checks.engines", "spark"), _BACKENDS),
     "ray": Part((*_PYTHON, "tools.checks.engines", "ray"), _BACKENDS),
     "dask": Part((*_PYTHON, "tools.checks.engines", "dask"), (*_PRODUCT, *_BACKENDS)),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator
 from datetime import date
 from pathlib import Path
 
@@ -10,7 +11,7 @@ import pytest
 import ringreduce as rr
 
 from mapreduce.errors import OutputError
-from tests.transcripts import blocks_of, terminal_in
+from tests.transcripts import Terminal, blocks_of, terminal_in
 
 pq = pytest.importorskip("pyarrow.parquet")
 
@@ -94,21 +95,28 @@ def test_a_customer_is_deleted_and_a_day_is_moved() -> None:
     assert rr.read_parquet("visits").collect() == [{"day": "2026-03-01", "customer": c} for c in ("c1", "c2")]
 
 
+@pytest.fixture(scope="module")
+def ring(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
+    home = tmp_path_factory.mktemp("home")
+    with terminal_in(home, home) as terminal:
+        terminal.start_ring()
+        yield terminal
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("table", ["ring:visits/", "visits/"])
-def test_three_nights_on_a_ring(table: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> None:
+def test_three_nights_on_a_ring(table: str, tmp_path: Path, ring: Terminal) -> None:
     scripts = [text for kind, text in blocks_of(PAGE) if kind == "python"]
     nightly, forget, one_schema = (text.replace('"visits/"', repr(table)) for text in scripts)
     show = f"print(sorted((row['id'], row['day'], row['ms']) for row in rr.read_parquet({table!r})))"
     (tmp_path / "nightly.py").write_text(nightly)
     (tmp_path / "forget.py").write_text(f"import ringreduce as rr\n{one_schema}{forget}{show}")
     nights = [WEEK[1], LATE, "id,day,ms,customer\n5,2026-03-02,7,c17\n6,2026-03-03,2,c1\n"]
-    with terminal_in(tmp_path, tmp_path_factory.mktemp("home")) as terminal:
-        terminal.start_ring()
-        for text in nights:
-            (tmp_path / "tonight.csv").write_text(text)
-            terminal.output_of("ringreduce python nightly.py tonight.csv")
-        shown = terminal.output_of("ringreduce python forget.py")
+    ring.run(f"cd {tmp_path}")
+    for text in nights:
+        (tmp_path / "tonight.csv").write_text(text)
+        ring.output_of("ringreduce python nightly.py tonight.csv")
+    shown = ring.output_of("ringreduce python forget.py")
     first, second, third = "2026-03-01", "2026-03-02", "2026-03-03"
     rows = [(1, first, 9.0), (2, first, 6.0), (3, second, 1.5), (4, first, 8.0), (6, third, 2.0)]
     assert str(rows) in shown.splitlines()
