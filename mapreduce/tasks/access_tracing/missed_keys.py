@@ -21,6 +21,7 @@ from mapreduce.errors import InputError
 from mapreduce.system.key_files import HELD_BACK_FILE
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.tasks.access_tracing import frame_owners, hooks, listings
+from mapreduce.tasks.access_tracing.started_programs import Start, handlers_for
 from mapreduce.tasks.child.shared_folder import current_folder
 
 _listening = ExitStack()
@@ -82,6 +83,13 @@ class MissedKeys:
             if parent == folder and listings.selects(selection, name, False) and not os.path.exists(place):
                 self._refuse(shown)
 
+    def on_start(self, start: Start) -> None:
+        """Take the missing paths of a launched script's command line for misses."""
+        with hooks.unheard():
+            missing = [path for path in start.paths() if not os.path.lexists(path)]
+        for path in missing:
+            self.on_miss(path)
+
     def on_variable(self, name: object, *_: object) -> None:
         """Raise `InputError` if a launched script misses one of its user's variables."""
         if f"${name}" in self._remedies:
@@ -130,4 +138,5 @@ def guard_script(code: str) -> None:
     atexit.register(_fail_at_exit, keys)
     # Only wrapped functions tell their misses.
     wrapped = {f"wrapped {name}": lambda *_: None for name in ("io.open", "os.open", "os.stat", "os.access")}
-    _listening.enter_context(hooks.listening(wrapped | keys.handlers() | {"variable": keys.on_variable}))
+    handlers = wrapped | keys.handlers() | {"variable": keys.on_variable} | handlers_for(keys.on_start)
+    _listening.enter_context(hooks.listening(handlers))

@@ -29,6 +29,7 @@ from mapreduce.planned import PlannedStep
 from mapreduce.system.exclusions import Exclusions
 from mapreduce.system.key_file_secrets import shared_secrets
 from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.system.next_command import Options
 from mapreduce.system.own_secrets import hiding, own_secrets
 from mapreduce.system.path_texts import is_spelt_as_path
 from mapreduce.system.plain_text import plain, some_of
@@ -52,8 +53,9 @@ from p2p.extensions.each_and_launch.client.detached.command import (
     sources_of,
     texts_in,
 )
-from p2p.extensions.each_and_launch.client.detached.findings import MISSES_NAME
+from p2p.extensions.each_and_launch.client.detached.findings import MISSES_NAME, outermost
 from p2p.extensions.each_and_launch.client.detached.life import DetachedScript
+from p2p.extensions.each_and_launch.client.detached.likely_needs import likely_needs
 from p2p.extensions.each_and_launch.client.detached.plan import SIDE_FILE, Item, Plan
 from p2p.extensions.each_and_launch.client.run_notes import remember
 from p2p.extensions.each_and_launch.client.saver import Saver
@@ -96,7 +98,7 @@ def detach(
         seen = packing.seen_by_script(shared, code.places).with_same_path(options["same_path"])
         checkpoints = _checkpoints(given["checkpoint"], seen)
         items = packing.items_of(shared, seen, code.files)
-        _check_named_paths(command, sources_of(command, code), seen, items)
+        likely = _check_named_paths(command, sources_of(command, code), seen, items)
         left_behind = packing.left_behind(items, seen)
     unasked = _unasked_variables(variables, is_quiet=given["quiet"])
     plan = Plan(
@@ -114,6 +116,8 @@ def detach(
         left_behind=left_behind,
         variables=unasked,
         variable_marks=_variable_marks(variables | unasked),
+        likely_share=likely.share,
+        likely_env=tuple(name for name in likely.env if name not in variables),
     )
     in_words = (secret for secret in own_secrets() if any(secret in word for word in command.arguments))
     secrets = (*in_words, *shared_secrets(shared))
@@ -191,18 +195,26 @@ def _checkpoints(given: Sequence[str], seen: SharedPaths) -> tuple[str, ...]:
     return tuple(names)
 
 
-def _check_named_paths(command: Command, source: bytes, seen: SharedPaths, items: Mapping[str, Item]) -> None:
-    """Compiled code would miss an unshared path without a sound."""
+def _check_named_paths(
+    command: Command, source: bytes, seen: SharedPaths, items: Mapping[str, Item]
+) -> Options:
+    """Return the script's `likely_needs`. Compiled code would miss an unshared path without a sound."""
+
+    def is_sent(path: str) -> bool:
+        whole = os.path.abspath(path)
+        name = seen.without_alias(whole.lstrip(os.sep))
+        is_new_output = not os.path.lexists(whole) and seen.covers(name)
+        return is_new_output or name in items or os.path.realpath(whole).lstrip(os.sep) in items
 
     def is_unshared(path: str) -> bool:
         whole = os.path.abspath(path)
-        name = seen.without_alias(whole.lstrip(os.sep))
-        is_sent = name in items or os.path.realpath(whole).lstrip(os.sep) in items
-        return not is_sent and not is_system_folder(whole) and is_users_data(whole)
+        return not is_sent(path) and not is_system_folder(whole) and is_users_data(whole)
+
+    likely = likely_needs(source, command.arguments, seen.project, is_sent)
 
     def advice(paths: Sequence[str]) -> str:
-        shares = options_for(paths, seen.project).share or paths
-        return plain("add " + " ".join(f"--share {quoted(path)}" for path in shares))
+        shares = options_for(paths, seen.project).joined(likely).share or paths
+        return plain("add " + " ".join(f"--share {quoted(path)}" for path in outermost(shares)))
 
     if named := list(filter(is_unshared, paths_in(command.arguments))):
         raise UsageError(
@@ -212,6 +224,7 @@ def _check_named_paths(command: Command, source: bytes, seen: SharedPaths, items
     if named := list(filter(is_unshared, map(os.path.expanduser, texts))):
         names = plain(some_of(named, 5))
         warn(f"the script names {names}, which is not shared: if it reads that, {advice(named)}")
+    return likely
 
 
 def _for_stand_in(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -54,6 +54,8 @@ def deliver_detached(
     problems = list(receiver.failures)
     if problems and (command := next_run.command()):
         problems[-1] += f"; run: {command}"
+    elif receiver.exit_code and (command := next_run.command()):
+        click.echo(f"if the script has lacked your files or variables, run: {command}", err=True)
     missing: list[str] = []
     if options.output is not None:
         write_files(job, files_for_output(changes, pieces), options)

@@ -221,7 +221,10 @@ def _sum_up(
     else:
         amend_latest(Amendment(tallies=tallies))
     if receiver.has_missed_files:
-        warn("a command has missed a file; it runs in a private directory, to which --side-file adds others")
+        warn(
+            "a command has missed a file; it runs in a private directory: add its inputs with --side-file, "
+            "and let it write into {out}, with -o DIR"
+        )
     for failure in failures:
         click.echo(failure, err=True)
     if receiver.failures or not quiet:

@@ -226,6 +226,7 @@ except OSError:
     [
         ("os.path.exists('stop.txt')", "--input stop.txt"),
         ("os.path.exists('rules/' + 'a')", "--input rules"),
+        ("os.system(' '.join(['cat', 'stop.txt']))", "--input stop.txt"),
         ("os.getenv('STAGE')", "--env STAGE"),
         ("print('stop.txt', 'STAGE')", ""),
         ("os.makedirs('rules/new', exist_ok=True)", ""),

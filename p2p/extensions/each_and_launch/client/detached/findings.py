@@ -29,9 +29,11 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from mapreduce.system.key_files import is_key_file
 from mapreduce.system.next_command import Options, command_of
 from mapreduce.system.optional_files import bytes_in
 from mapreduce.system.plain_text import plain, some_of
+from mapreduce.system.sharing.paths import relative_to
 from mapreduce.system.shell_words import quoted
 from mapreduce.system.warning_lines import warn
 from mapreduce.tasks.access_tracing import notices as kinds
@@ -95,11 +97,18 @@ class NextRun:
 
     def command(self) -> str:
         """Return the command; "" if no option helps, or an earlier release has run the script."""
-        return (
-            plain(command_of(self._start, self._options, self._words))
-            if self._start and self._options
-            else ""
-        )
+        options = self._options._replace(share=outermost(self._options.share))
+        return plain(command_of(self._start, options, self._words)) if self._start and options else ""
+
+
+def outermost(paths: Sequence[str]) -> tuple[str, ...]:
+    """Return those of some paths to share that no other includes. A key file travels only by its name."""
+    places = {os.path.abspath(path): path for path in paths}
+    return tuple(
+        path
+        for place, path in places.items()
+        if "/." in place or is_key_file(place) or not any(relative_to(place, other) for other in places)
+    )
 
 
 def append(file: str, notice: Notice) -> None:
@@ -134,10 +143,14 @@ def rows_of(notices: list[Notice], variables: Mapping[str, str], owner: str) -> 
 
 
 def command_row(
-    notices: list[Notice], variables: Mapping[str, str], start: Sequence[str], words: Sequence[str]
+    notices: list[Notice],
+    variables: Mapping[str, str],
+    start: Sequence[str],
+    words: Sequence[str],
+    likely: Options,
 ) -> tuple[str, bytes]:
     """Return the row with the user's command, and the options for the failures that the life knows."""
-    options = _options_for(_verdicts_in_life(notices, variables))
+    options = likely.joined(_options_for(_verdicts_in_life(notices, variables)))
     return "command", json.dumps([start, words, options.share, options.env]).encode()
 
 

@@ -23,6 +23,7 @@ from mapreduce.extensions.each_and_launch.mentions import paths_in
 from mapreduce.extensions.each_and_launch.second_opinion import try_elsewhere
 from mapreduce.plan import PROJECT_VARIABLE
 from mapreduce.system.machine_variables import Exempt, is_exempt
+from mapreduce.system.next_command import Options
 from mapreduce.system.optional_files import bytes_in, names_in
 from mapreduce.system.our_files import OUR_ROOT
 from mapreduce.system.plain_text import plain, some_of
@@ -82,8 +83,9 @@ class DetachedScript(Script):
                 if refused := [notice for notice in found if notice.kind == UNREACHED]:
                     try_elsewhere(self.words[0], failures_in_life(refused, {})[0])
                 yield from _counting_failures(rows_of(found, plan.variable_marks, self.words[0]))
-                if found:
-                    yield command_row(found, plan.variable_marks, plan.command_start, plan.words)
+                likely = Options(plan.likely_share, plan.likely_env)
+                if found or likely:
+                    yield command_row(found, plan.variable_marks, plan.command_start, plan.words, likely)
                 folder.note_mounts()
                 yield from (("warning", text) for text in folder.doubts())
                 yield from start.rows()

@@ -62,6 +62,7 @@ class Plan:
         left_behind: These names in those folders were not sent.
         variables: These variables are sent without being asked for. No secret is among them.
         variable_marks: They describe the user's environment; see `access_tracing.this_machine`.
+        likely_share, likely_env: See `likely_needs`.
     """
 
     format: int = FORMAT
@@ -79,6 +80,8 @@ class Plan:
     left_behind: dict[str, LeftBehind]
     variables: dict[str, str]
     variable_marks: dict[str, str]
+    likely_share: tuple[str, ...] = ()
+    likely_env: tuple[str, ...] = ()
 
     def write(self, side_file: str) -> None:
         """Store the plan in that folder."""
