@@ -55,10 +55,6 @@ UPWARD = {
         "mapreduce.packing.specs.configuring",
         "mapreduce.engines.kept",
     ): "only a job that keeps steps is rewritten for it",
-    (
-        "mapreduce.packing.user_code.state.probing.import_probe",
-        "mapreduce.tasks.drawing",
-    ): "only the probe's own process seeds its generators",
     ("mapreduce.engines.engine", "mapreduce"): "an engine loads its parts when it is first asked",
     (
         "mapreduce.tasks.child.child_state",

@@ -170,11 +170,11 @@ def test_a_variable_in_a_shells_text_fails_the_run_as_one_that_python_reads() ->
         ("QUALITY=low; : $QUALITY", None, []),
         (": # needs no $QUALITY", None, []),
         (': "no comment # $QUALITY"', None, ["failed"]),
-        (": ${QUALITY:-low}", None, ["warning"]),
-        (": ${QUALITY:=low} $QUALITY", None, ["warning"]),
+        (": ${QUALITY:-low}", None, ["failed"]),
+        (": ${QUALITY:=low} $QUALITY", None, ["failed"]),
         (": ${QUALITY:-low} $QUALITY", None, ["failed"]),
         (": $QUALITY", {"QUALITY": "low"}, []),
-        (": ${QUALITY:-low}", {"PATH": "/bin"}, ["warning"]),
+        (": ${QUALITY:-low}", {"PATH": "/bin"}, []),
     ],
 )
 def test_a_shell_fails_the_run_only_if_it_would_read_the_users_variable_at_home(
@@ -199,12 +199,10 @@ def test_a_workers_notice_counts_if_the_life_lacks_the_same(notice: Notice, is_p
     assert noticed(["."], lambda place: place.take_from_workers([notice])) == [notice[:2]] * is_passed_on
 
 
-def test_a_search_for_a_program_only_warns(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_a_search_for_a_program_that_only_the_user_has_fails_the_run() -> None:
     [(kind, data)] = rows_of([Notice(notices.PROGRAM, "sh", notices.SOUGHT)], {}, "script.py")
-    assert (kind, judged(data, is_from_here=True)) == ("outside", [])
-    assert "the script needs sh" in capsys.readouterr().err
+    [failure] = judged(data, is_from_here=True)
+    assert (kind, failure.endswith("if it is optional, add --env peers:sh")) == ("outside", True)
 
 
 def test_an_optional_module_that_has_stayed_behind_is_a_missed_file(
