@@ -2,7 +2,8 @@
 
 Only the holders know which outputs they have. A new leader asks all workers (`AskInventory`) and retries
 every `retry_s`. It grants nothing until all live workers have answered or `gather_s` has passed, because a
-task that seems undone may be in progress. It declares no output lost until *all* members have answered,
+task that seems undone may be in progress. In a stage without backups it waits for suspects too, and for a
+lease, as their last leader would have (G17). It declares no output lost until *all* members have answered,
 however long that takes, and then only by the rules of the section "losses".
 Nor is any output lost while a peer is awaited (`mapreduce.engines.ring.leader.absent_peers`).
 """
@@ -31,7 +32,7 @@ class Inventories:
         absent: It is told which outputs the job waits for.
 
     Attributes:
-        gather_until: The leader sets this time, at which it stops waiting for workers to answer.
+        gather_until: At this time the leader stops waiting for workers to answer.
         losses: It tracks the outputs that have no known holder.
     """
 
@@ -43,6 +44,7 @@ class Inventories:
 
     def __post_init__(self) -> None:
         self.gather_until = inf
+        self._waits_for_suspects = False
         self.losses = Losses(self._config.lost_grace_s)
 
     @property
@@ -60,10 +62,17 @@ class Inventories:
         """When the first missing output can be declared lost."""
         return self.losses.due_at if self.knows_all else inf
 
+    def begin(self, now: float, *, may_repeat: bool) -> None:
+        """Start to wait for the workers' answers. `may_repeat`: the stage's tasks may run twice."""
+        self._waits_for_suspects = not may_repeat
+        self.gather_until = now + (self._config.gather_s if may_repeat else self._config.lease_s)
+
     def has_gathered(self, view: View, now: float) -> bool:
         """Whether all live workers have answered or the wait has timed out."""
         if now >= self.gather_until:
             return True
+        if self._waits_for_suspects:
+            return self.knows_all
         alive = {member.id for member in view.alive}
         return all(peer.knows_inventory for peer in self._peers if peer.node in alive)
 

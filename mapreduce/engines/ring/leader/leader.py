@@ -10,7 +10,7 @@ phase        event                                        next phase
 TAKING_OVER  the takeover is chosen; nothing was done     RUNNING
 TAKING_OVER  the takeover is chosen                       GATHERING
 GATHERING    all live workers have sent their inventory,  RUNNING
-             or `gather_s` is over
+             or the wait for them is over
 RUNNING      a stage is complete in the record            RUNNING, in the next stage
 RUNNING      winners are lost with all their copies       RUNNING, in the stage that must run again
 any          the record is final                          ENDED
@@ -464,8 +464,11 @@ class Leader:
         self._beat_at = now + self._config.beat_s
         self._tracker.follow(self.record)
         self.phase = LeaderPhase.GATHERING
-        self._inventories.gather_until = now + self._config.gather_s
         self._enter(now)
+        run = self._stage.run
+        self._inventories.begin(
+            now, may_repeat=run is None or run.grants.has_backups or self._plan.is_carrier
+        )
         self._ask_inventories(now)
 
     def _follow(self, changes: Sequence[Change], before: JobRecord, now: float) -> None:

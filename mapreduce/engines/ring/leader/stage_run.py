@@ -12,6 +12,7 @@ A task without backups never starts twice because of a delay (G17). The leader t
 its worker has returned it, has failed it, is gone, has let its lease expire, or does not list it although its
 grant has arrived. The worker vouches for that last fact with `Working.seen`, which passes no grant that may
 still come. So the age of a grant decides nothing, and one that was really lost waits for its lease.
+A new leader knows no attempts, so it waits a lease for each worker's list before it grants anything.
 """
 
 from __future__ import annotations

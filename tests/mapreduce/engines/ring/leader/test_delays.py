@@ -32,6 +32,24 @@ def test_messages_that_are_late_or_overtake_each_other_start_no_task_twice(seed:
     assert repeated(swarm) == []
 
 
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_new_leader_waits_a_lease_for_the_tasks_of_a_stalled_peer(returns: bool) -> None:
+    swarm = FakeSwarm(3)
+    swarm.task_s = 8.0
+    job = swarm.submit(plan_with(plan(), step("main", 6, backups=False)))
+    swarm.join(3)  # it has free slots
+    swarm.run_for(1.0)
+    swarm.silence(0)
+    swarm.change(0, status=Status.SUSPECT)
+    swarm.lead(job, by=1)
+    swarm.run_for(3.0)
+    if returns:
+        swarm.silence()
+        swarm.change(0, status=Status.ALIVE, incarnation=1)
+    swarm.run_for(swarm.config.lease_s - 2.5)
+    assert bool(repeated(swarm)) != returns
+
+
 def test_grants_to_a_worker_that_was_taken_for_dead_are_numbered_beyond_those_that_it_has_seen() -> None:
     swarm = FakeSwarm(2)
     swarm.task_s = 0.3
