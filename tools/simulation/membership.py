@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from math import inf
 from random import Random
 
 from membership.bounds import NodeId
@@ -32,6 +33,7 @@ WALL_CLOCK_AT_START_MS = 1_700_000_000_000
 SESSION_JITTER = 1000  # two processes that start from copies of one disk must not have the same session
 WALL_CLOCK_ERROR_MS = 3_600_000
 PHASE_IN_PERIODS = (25.0, 80.0)  # how long the faults last, in probe periods
+REFUSAL_ON_ITS_WAY_S = 5.0
 DOUBLES_MAX = 2
 HARMLESS = frozenset({Fault.REJECT, Fault.HANG_UP})  # each looks like a death, and none is
 MAX_STEPS = 60_000  # ten times what the busiest seed of a thousand needs: beyond it there is a storm
@@ -97,6 +99,7 @@ class MembershipScenario:
         self.settling_s = 2 * self.profile.probe_period_s
         self._machine = machine
         self._doubles = 0
+        self._doubled_at: dict[str, float] = {}  # when two nodes last had each id
         self._stamps = child_random(seed, "stamps")
         self._arrivals = child_random(seed, "arrivals")
         self._departures = child_random(seed, "departures")
@@ -239,7 +242,12 @@ class MembershipScenario:
 
     def _conflict(self, node: Node, conflict: ConflictingIdentity) -> None:
         """Refused: its process ends for good, and there must be another one that keeps the id."""
-        if len(self._named(node.name)) < 2:
+        is_alone = len(self._named(node.name)) < 2
+        if is_alone and self.world.now < self._doubled_at.get(node.name, -inf) + REFUSAL_ON_ITS_WAY_S:
+            self.world.crash(node)  # the other has gone since the refusal was sent, so this one is restarted
+            self.world.boot(node)
+            return
+        if is_alone:
             raise Violation(
                 f"{node.name} was refused as a double of {brief(conflict.holder)}, but nobody else has its id"
             )
@@ -248,6 +256,8 @@ class MembershipScenario:
         self.world.remove_node(node)
 
     def _check(self, node: Node) -> None:
+        if self._doubles and len(self._named(node.name)) > 1:
+            self._doubled_at[node.name] = self.world.now
         process = node.process
         assert isinstance(process, SwimProcess)
         self._invariants.check(node, process)

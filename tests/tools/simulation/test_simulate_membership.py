@@ -52,6 +52,10 @@ def test_every_promise_of_membership_is_kept_under_faults(first: int, outcomes: 
         )
 
 
+def test_a_refusal_may_arrive_after_the_other_process_with_the_id_has_gone() -> None:
+    assert run_seeds([339340])[0].violation is None
+
+
 @pytest.mark.slow
 def test_every_fault_that_seeds_turn_on_really_happens(outcomes: dict[int, Outcome]) -> None:
     for seed in range(100):
