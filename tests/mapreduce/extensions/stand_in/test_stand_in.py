@@ -95,7 +95,7 @@ def test_a_program_keeps_its_module_that_is_named_like_ours() -> None:
     Path("mapreduce.py").write_text("print('own')")
     command = str(Path(sys.executable).with_name("ringreduce"))
     code, output, errors = python(command, "python", script("import mapreduce"))
-    assert (code, output) == (0, "own\n")
+    assert (code, output) == (0, "own\n"), errors
     assert "rename" in errors
 
 

@@ -178,7 +178,7 @@ except rr.JobDefinitionError as error: print(str(error).split()[0])
     assert python("-c", script) == ["['0'] True True False", "work.LOG"]
 
 
-@pytest.mark.parametrize(("line", "is_refused"), [("assert n", True), ("pass", False)])
+@pytest.mark.parametrize(("line", "is_refused"), [("assert n", True), ("__debug__", True), ("pass", False)])
 def test_python_o_fails_only_for_a_module_that_it_changes(line, is_refused):
     Path("work.py").write_text(f"def check(n):\n    {line}\n    return n")
     script = "import work, ringreduce as rr; print(rr.items([0]).map(work.check).collect())"

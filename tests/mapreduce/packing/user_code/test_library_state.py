@@ -14,11 +14,11 @@ def check(f):
 
 @pytest.fixture
 def told(tmp_path):
-    def run(source, *arguments, flags=(), is_refused=False, **modules):
+    def run(source, *arguments, is_refused=False, **modules):
         for name, text in {"main": CHECK + source, **modules}.items():
             (tmp_path / f"{name}.py").parent.mkdir(parents=True, exist_ok=True)
             (tmp_path / f"{name}.py").write_text(text)
-        command = [sys.executable, *flags, "main.py", *arguments]
+        command = [sys.executable, "main.py", *arguments]
         done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
         assert done.returncode == is_refused, done.stderr
         if is_refused:
@@ -159,13 +159,6 @@ main()
         line for line in source.splitlines(True) if " = 1" not in line and "register" not in line
     )
     assert "effects.py:2 calls configure" in " ".join(told(guess_alone, **modules))
-
-
-@pytest.mark.slow
-def test_workers_that_run_assertions_unlike_the_program_say_so(told):
-    source = "import helper\nrr.items([1]).map(helper.f).collect()"
-    (line,) = told(source, flags=["-O"], helper="def f(x): return __debug__")
-    assert "PYTHONOPTIMIZE" in line
 
 
 @pytest.mark.slow
