@@ -52,6 +52,7 @@ from mapreduce.tasks.caching.reads import (
     FILE,
     NEEDED,
     PEER,
+    PROBED,
     USER,
     VARIABLE,
     WORD,
@@ -143,7 +144,7 @@ class UsersSide:
             if read.digest and not self._differs(read, stored.version):
                 continue
             if is_variable:
-                kind = notices.LIBRARY_VARIABLE if read.origin == NEEDED else notices.VARIABLE
+                kind = notices.LIBRARY_VARIABLE if read.origin in (NEEDED, PROBED) else notices.VARIABLE
                 yield Notice(kind, subject, "other" if read.digest else "", host)
             else:
                 yield Notice(notices.READ, os.path.relpath(self._location(subject)), "", host)
@@ -216,7 +217,7 @@ class UsersSide:
 
     def _is_cause(self, read: Read, version: bytes, failure: Notice) -> bool:
         if failure.kind == notices.LIBRARY_VARIABLE:
-            return (read.name, read.origin) == (failure.subject, NEEDED)
+            return read.name == failure.subject and read.origin in (NEEDED, PROBED)
         if failure.kind in (notices.VARIABLE, notices.DEFAULT):
             return read[:2] == (VARIABLE, failure.subject)
         name = self._subject(read, version)

@@ -191,7 +191,8 @@ def _of_packages_reading(notice: Notice, machine: Machine, rules: Rules) -> Verd
         return None
     is_hidden = _is_hidden(path) and not machine.is_in_project(path)
     may_be_own_state = is_hidden and (machine.is_folder(path) or rules.is_detached)
-    is_library = not rules.is_unedited  # of the user's program, rather than the program itself
+    # Elsewhere, a library that is not the program itself seeks the files of its machine.
+    is_library = not (rules.is_unedited or machine.is_in_project(path))
     if is_library and rules.has_stand_in:
         return None
     finding = Finding.OTHER if _is_found(notice) else Finding.MISSED

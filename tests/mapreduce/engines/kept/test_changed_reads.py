@@ -284,25 +284,23 @@ def test_the_results_of_a_folder_that_was_listed_without_the_users_files_are_com
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "read", "is_needed"),
+    ("name", "read"),
     [
-        ("MODEL", Source().load, True),
-        ("SERVICE_API_KEY", in_library("os.getenv('SERVICE_API_KEY')"), True),
-        ("MODEL", in_library("os.getenv('MODEL')"), False),
+        ("MODEL", Source().load),
+        ("SERVICE_API_KEY", in_library("os.getenv('SERVICE_API_KEY')")),
+        ("MODEL", in_library("os.getenv('MODEL')")),
     ],
 )
-def test_a_setting_or_a_key_that_a_library_lacked_is_sent_as_advised_but_a_probe_as_an_edit(
-    name, read, is_needed, monkeypatch
-):
+def test_a_variable_that_a_library_lacked_fails_each_run_until_it_is_sent(name, read, monkeypatch):
     def run(**options):
         notice = Notice(notices.LIBRARY_VARIABLE, name, "", "m2")
         return Run(lambda row: (pay(row), bool(read())), [0], notice=notice, **options)
 
     monkeypatch.setenv(name, "large")
     monkeypatch.setattr(Peer, "lacked", (name,))
-    assert not any(one.has_failed for one in (run(), run()))
+    assert [one.has_failed for one in (run(), run())] == [True, True]
     sent = run(env={name: "large"})
-    assert (sent.calls, bool(sent.warnings)) == ([0], not is_needed)
+    assert (sent.calls, sent.warnings) == ([0], [])
 
 
 @pytest.mark.slow

@@ -321,7 +321,9 @@ def test_every_pool_that_repeats_calls_says_so(run) -> None:
     assert errors.count("will run again") == 2, errors
 
 
-def test_a_late_read_of_a_variable_of_the_users_login_brings_the_pool_home(run, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_late_read_of_a_variable_of_the_users_login_brings_the_pool_home(
+    run, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setenv("CONDA_DEFAULT_ENV", "of-the-test")
     code, output, errors = run("""
         def work(): os.environ.get("conda_default_env".upper()); return where()

@@ -164,7 +164,7 @@ def test_a_variable_module_or_program_has_one_verdict_for_all_code(kind, subject
         (kinds.READ, "/etc/os", "1:1@1@other", Finding.OTHER, "..."),
         (kinds.GLOBBED, "/data", "1@txt", Finding.OTHER, "!!!"),
         (kinds.GLOBBED, ".", "1@txt", Finding.OTHER, "!!!"),
-        (kinds.PACKAGE_READ, ".style", "@1", Finding.MISSED, "?!!"),
+        (kinds.PACKAGE_READ, ".style", "@1", Finding.MISSED, "!!!"),
         (kinds.PACKAGE_READ, "/home/ada/.config/tool", "@1", Finding.MISSED, "?!?"),
         (kinds.PACKAGE_READ, "/home/ada/.config", "@1", Finding.MISSED, "???"),
         (kinds.RESPELT, "in/A", "", Finding.RESPELT, "!!!"),
@@ -197,8 +197,8 @@ def test_the_users_data_counts_wherever_it_lies_but_the_machines_own_files_do_no
     assert "".join(sign(kind, subject, mark, rules) for rules in (JOB, STAND_IN, DETACHED)) == signs
 
 
-def test_a_packages_miss_fails_no_dataset_even_under_the_stand_in():
-    assert verdict(kinds.PACKAGE_READ, ".style", "@1", STAND_IN._replace(is_unedited=False)) is None
+def test_a_librarys_miss_outside_the_project_fails_no_dataset_even_under_the_stand_in():
+    assert verdict(kinds.PACKAGE_READ, "/data/a", "@1", STAND_IN._replace(is_unedited=False)) is None
 
 
 @pytest.mark.parametrize(

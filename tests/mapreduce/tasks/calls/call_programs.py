@@ -384,7 +384,9 @@ class Program:
             found.unsteady.add(number)
         if function.has_fallback and (faults[-1] or faults.count("error") >= most - 1):
             found.witnesses += ROWS if plan[2] == "map_batches" else number + 1
-            if plan[2] == "map_batches" and "cache" in function.options:  # it is halved, and so are its halves
+            if (
+                plan[2] == "map_batches" and "cache" in function.options
+            ):  # it is halved, and so are its halves
                 found.witnesses += ROWS
         if faults[-1] or is_listed(plan, first):
             found.unstored.update((number, key) for key, _ in rows)

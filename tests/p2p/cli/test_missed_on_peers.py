@@ -96,9 +96,9 @@ if __name__ == "__main__":
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("module", "answer"), [("multiprocessing", True), ("ringreduce", False)])
-def test_an_installed_packages_miss_brings_a_standard_pool_home_and_fails_none_of_ours(
-    ringreduce: Run, peer: str, module: str, answer: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("module", "code"), [("multiprocessing", 0), ("ringreduce", 1)])
+def test_an_installed_packages_miss_brings_a_standard_pool_home_and_fails_one_of_ours(
+    ringreduce: Run, peer: str, module: str, code: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     files = {
         "site-packages/tool.py": TOOL,
@@ -116,5 +116,5 @@ def test_an_installed_packages_miss_brings_a_standard_pool_home_and_fails_none_o
 
     done = ringreduce("python", "--share", ".", "script.py", RINGREDUCE_PEER=peer)
 
-    assert (done.returncode, done.stdout) == (0, f"[{answer}]\n"), done.stderr
+    assert (done.returncode, done.stdout == "[True]\n") == (code, not code), done.stderr
     assert "calls need '.style'" in done.stderr
